@@ -145,7 +145,7 @@ impl StagedRows {
                 Some(DataType::Json) => it.item().is_some(),
                 found => found.is_none_or(|found| found == it.base()),
             };
-            let declared = successor.map(|it| it.data_type).filter(|it| *it == DataType::Json || holds(*it));
+            let declared = successor.map(|it| it.data_type).filter(|it| it.base() == DataType::Json || holds(*it));
             if let Some(data_type) = declared.or(found) {
                 kept.push(index);
                 columns.push(Column::new(name.clone(), data_type));

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::tz::Offset;
 use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
+use squall_types::Shape;
 
 use crate::search::find_escapable;
 use crate::{EncodeError, EncodeOptions, Format, FormatError, options};
@@ -237,7 +238,10 @@ pub fn write_text(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
             timestamp(*time, out);
             out.truncate(memchr::memchr(b'T', &out[start..]).map_or(out.len(), |length| start + length));
         }
-        (_, DataType::Json | DataType::Numeric | DataType::Decimal { .. } | DataType::List(_)) => {
+        (
+            _,
+            DataType::Json | DataType::Numeric | DataType::Decimal { .. } | DataType::List(_) | DataType::Nested(_),
+        ) => {
             write_typed_json(value, data_type, out);
         }
         _ => plain(value, out),
@@ -255,7 +259,27 @@ pub fn write_typed_json(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
             write_text(value, data_type, out);
             out.push(b'"');
         }
-        (Value::List(items), DataType::List(_)) => array(items, data_type.item().unwrap_or(DataType::Json), out),
+        (Value::List(items), DataType::List(_)) => {
+            array(items, out, |item, out| write_typed_json(item, data_type.item().unwrap_or(DataType::Json), out))
+        }
+        (_, DataType::Nested(_)) => nested(value, data_type, out),
+        _ => write_json(value, out),
+    }
+}
+
+/// Writes a nested value or one of its parts. They are JSON already, except for the places of decimals.
+fn nested(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    match (value, data_type, data_type.any_item()) {
+        (_, DataType::Decimal { scale, .. }, _) => decimal(value, scale.into(), out),
+        (Value::List(items), _, Some(item_type)) => array(items, out, |item, out| nested(item, item_type, out)),
+        (Value::Map(entries), DataType::Nested(_), _) => object(entries, out, |key, item, out| {
+            let member_type = match data_type.shape() {
+                Some(Shape::Record(members)) => members.iter().find(|it| it.name == key).map(|it| it.data_type),
+                Some(Shape::Map(value_type)) => Some(*value_type),
+                _ => None,
+            };
+            nested(item, member_type.unwrap_or(DataType::Json), out);
+        }),
         _ => write_json(value, out),
     }
 }
@@ -268,11 +292,22 @@ fn decimal(value: &Value, places: usize, out: &mut Vec<u8>) {
     }
 }
 
-fn array(items: &[Value], item_type: DataType, out: &mut Vec<u8>) {
+fn object(entries: &squall_types::Map, out: &mut Vec<u8>, write: impl Fn(&str, &Value, &mut Vec<u8>)) {
+    out.push(b'{');
+    for (index, (key, item)) in entries.iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        json_string(key, out);
+        out.push(b':');
+        write(key, item, out);
+    }
+    out.push(b'}');
+}
+
+fn array(items: &[Value], out: &mut Vec<u8>, write: impl Fn(&Value, &mut Vec<u8>)) {
     out.push(b'[');
     for (index, item) in items.iter().enumerate() {
         out.extend((index > 0).then_some(b','));
-        write_typed_json(item, item_type, out);
+        write(item, out);
     }
     out.push(b']');
 }
@@ -302,17 +337,8 @@ pub fn write_json(value: &Value, out: &mut Vec<u8>) {
             plain(value, out);
             out.push(b'"');
         }
-        Value::List(items) => array(items, DataType::Json, out),
-        Value::Map(entries) => {
-            out.push(b'{');
-            for (index, (key, item)) in entries.iter().enumerate() {
-                out.extend((index > 0).then_some(b','));
-                json_string(key, out);
-                out.push(b':');
-                write_json(item, out);
-            }
-            out.push(b'}');
-        }
+        Value::List(items) => array(items, out, write_json),
+        Value::Map(entries) => object(entries, out, |_, item, out| write_json(item, out)),
     }
 }
 

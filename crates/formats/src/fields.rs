@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use squall::{Column, DataType, ItemType};
+use squall::{Column, DataType, ItemType, NestedType};
 
 /// The type of a declared field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +43,8 @@ pub enum FieldType {
     TextList,
     /// A list of another type, written like `int[]`. Create it with [`list`](Self::list).
     List(ItemType),
+    /// A record, a map or a list of those, written like `record(id int, tags text[])[]` or `map(int)`.
+    Nested(NestedType),
 }
 
 /// The types that have no parameters, and their names.
@@ -51,15 +53,31 @@ const TYPES: [FieldType; 9] = {
     [T::Bool, T::Int, T::Float, T::Text, T::Bytes, T::Timestamp, T::Json, T::Date, T::Numeric]
 };
 const NAMES: &[&str] = &["bool", "int", "float", "text", "bytes", "timestamp", "json", "date", "decimal"];
+/// The words with which nested types start.
+const NESTED: [&str; 3] = ["record", "map", "list"];
 
 impl FieldType {
-    /// Returns the type of a list of this type, or `None` if this is a list.
+    /// Returns the type of a field that fills a column of `data_type`.
+    pub fn of(data_type: DataType) -> Self {
+        match data_type {
+            DataType::Decimal { precision, scale } => Self::Decimal { precision, scale },
+            DataType::TextList => Self::TextList,
+            DataType::List(item) => Self::List(item),
+            DataType::Nested(nested) => Self::Nested(nested),
+            _ => TYPES.into_iter().find(|kind| DataType::from(*kind) == data_type).unwrap_or(Self::Json),
+        }
+    }
+
+    /// Returns the type of a list of this type, or `None` if this is a list or is nested.
     pub fn list(self) -> Option<Self> {
-        DataType::list_of(self.into())
-            .map(|list| if let DataType::List(item) = list { Self::List(item) } else { Self::TextList })
+        DataType::list_of(self.into()).map(Self::of)
     }
 
     fn parse<E: de::Error>(text: &str) -> Result<Self, E> {
+        if NESTED.iter().any(|word| text.starts_with(word)) {
+            return text.parse().map(Self::of).map_err(E::custom);
+        }
+
         let name = text.strip_suffix("[]").unwrap_or(text);
         let kind = match name.strip_prefix("decimal(") {
             Some(rest) => Self::parse_digits(rest).ok_or_else(|| {
@@ -109,6 +127,9 @@ impl JsonSchema for FieldType {
             "anyOf": [
                 { "type": "string", "enum": Vec::from_iter(names) },
                 { "type": "string", "pattern": r"^decimal\( *\d+ *(, *\d+ *)?\)(\[\])?$" },
+                { "type": "string", "pattern": r"^record\s*\(" },
+                { "type": "string", "pattern": r"^map\s*\(" },
+                { "type": "string", "pattern": r"^list\s*\(" },
             ],
         })
     }
@@ -129,6 +150,7 @@ impl From<FieldType> for DataType {
             FieldType::Decimal { precision, scale } => Self::Decimal { precision, scale },
             FieldType::TextList => Self::TextList,
             FieldType::List(item) => Self::List(item),
+            FieldType::Nested(nested) => Self::Nested(nested),
         }
     }
 }
@@ -185,6 +207,10 @@ pub struct Field {
     /// Takes the value from the file's path: with `year`, from a folder such as `year=2026`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
+    /// With `true`, a nested field keeps its JSON as it is written, including undeclared keys. A member is then
+    /// checked only when it is read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verbatim: bool,
 }
 
 impl Field {
@@ -199,6 +225,7 @@ impl Field {
             leading_zeros: None,
             null_values: Vec::new(),
             folder: None,
+            verbatim: false,
         }
     }
 

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use crate::pipeline::Folder;
 use crate::sql::{output, sql};
 
-fn folder(files: &[(&str, &str)]) -> Folder {
+pub fn folder(files: &[(&str, &str)]) -> Folder {
     let folder = Folder::with(&[]);
     for (name, text) in files {
         fs::create_dir_all(folder.path(name).parent().unwrap()).unwrap();
@@ -17,20 +17,20 @@ fn folder(files: &[(&str, &str)]) -> Folder {
 
 /// Checks the rows of a result, with spaces between them, and returns the messages.
 #[track_caller]
-fn check(folder: &Folder, query: &str, expected: &str) -> String {
+pub fn check(folder: &Folder, query: &str, expected: &str) -> String {
     let (rows, messages) = output(&mut sql(folder, "-o csv", query), 0);
     assert_eq!(Vec::from_iter(rows.lines().skip(1)).join(" "), expected, "{query}\n{messages}");
     messages
 }
 
 #[track_caller]
-fn refuse(folder: &Folder, query: &str, cause: &str) {
+pub fn refuse(folder: &Folder, query: &str, cause: &str) {
     let (_, error) = output(&mut sql(folder, "-o json", query), 2);
     assert!(error.contains(cause), "{query}\n{error}");
 }
 
 /// Returns 1,100 copies of a line, whose `~` is padded so that they exceed 1 MiB.
-fn long(line: &str) -> String {
+pub fn long(line: &str) -> String {
     line.replace('~', &"x".repeat(1_000)).repeat(1_100)
 }
 
@@ -159,5 +159,36 @@ fn a_query_sets_the_options_of_a_file() {
         ("date_format => '%d'", "invalid `date_format`"),
     ] {
         refuse(&folder, &format!("SELECT * FROM read_csv('a.txt', {options})"), cause);
+    }
+}
+
+#[test]
+fn case_is_ignored_in_any_script() {
+    let folder = folder(&[("a.csv", "Цена,Οδός\n1,a\n2,a\n")]);
+
+    check(
+        &folder,
+        "SELECT ΟΔΌΣ, sum(Цена + цена + ЦЕНА) AS Итог FROM 'a.csv' GROUP BY οδός HAVING ИТОГ > 0 ORDER BY итог",
+        "a,9",
+    );
+    check(&folder, "WITH Т AS (SELECT 1 AS Äb, 2 AS äb) SELECT ÄB, т.äB FROM т", "1,2");
+    check(&folder, "SELECT цена * 0 AS Цена, count(*) FROM 'a.csv' GROUP BY Цена", "0,2");
+}
+
+#[test]
+fn a_run_that_is_repeated_prints_each_row_once() {
+    let start = format!("pad,n\n{}", long("~,1\n").repeat(2));
+    let folder = folder(&[("same.csv", &format!("{start}x,3\n")), ("wider.csv", &format!("{start}x,0.5\n"))]);
+
+    assert_eq!(check(&folder, "SELECT n / 2 FROM 'wider.csv'", &("0.5 ".repeat(2_200) + "0.25")), "");
+    output(&mut sql(&folder, "", "COPY (SELECT n / 2 AS h FROM 'wider.csv') TO 'out.csv'"), 0);
+    check(&folder, "SELECT count(*), sum(h) FROM 'out.csv'", "2201,1100.25");
+
+    // These results are too large to be withheld.
+    for (file, first) in [("same", "0,"), ("wider", "0.5,")] {
+        let query = format!("SELECT n / 2, repeat(pad, 17) FROM '{file}.csv'");
+        let (rows, messages) = output(&mut sql(&folder, "-o csv", &query), 0);
+        assert_eq!(rows.lines().filter(|row| row.starts_with(first)).count(), 2_200);
+        assert_eq!((rows.lines().count(), messages.as_str()), (2_202, ""));
     }
 }

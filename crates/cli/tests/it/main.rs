@@ -13,6 +13,7 @@ mod event_time;
 mod helm;
 mod inference;
 mod limits;
+mod nested;
 mod new;
 mod pipeline;
 mod python;

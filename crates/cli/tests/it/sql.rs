@@ -130,7 +130,7 @@ fn errors_and_rejected_rows_fail_the_command() {
 fn errors_translate_the_syntax_of_other_tools() {
     let folder = Folder::with(&[("posts.jsonl", "{\"author\": {\"screenName\": \"a\"}, \"doc\": [{}]}\n")]);
     for (query, help) in [
-        ("SELECT author.screenNam FROM 'posts.jsonl'", "did you mean \"author_screen_name\"?"),
+        ("SELECT author.screenNam FROM 'posts.jsonl'", "did you mean `screenName`?"),
         ("SELECT * FROM read_xml('posts.jsonl')", "path in single quotes"),
     ] {
         let (_, stderr) = output(&mut sql(&folder, "", query), 2);

@@ -40,6 +40,10 @@ impl<P: Send + 'static> Sender<P> {
         self.submit(chunk.memory(), move || {
             let mut batch = RecordBatch::with_capacity(decoder.width(), chunk.records());
             decoder.chunk(&chunk, &mut batch);
+            // The query runs again with other types, so errors that these types cause must not be reported.
+            if decoder.is_contradicted() {
+                batch = RecordBatch::new(decoder.width());
+            }
             Event::Batch(split, position, batch)
         })
     }

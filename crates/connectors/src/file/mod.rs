@@ -26,7 +26,7 @@ mod sink;
 mod source;
 mod tail;
 
-pub use sample::{sample, sample_fields, survey};
+pub use sample::{PARTIAL_NOTE, Surveyed, sample, sample_fields, survey};
 pub use sink::{FileSinkOptions, IfExists};
 pub use source::FileSourceOptions;
 use squall_formats::FormatError;

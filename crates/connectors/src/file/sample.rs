@@ -14,6 +14,20 @@ use super::listing;
 const MAX_CANDIDATES: usize = 8;
 /// The bytes that opening a file counts for, so that a limit also bounds the number of files.
 const FILE_BYTES: u64 = 16 << 10;
+/// The note of a sample that does not cover its input.
+pub const PARTIAL_NOTE: &str = "the fields are inferred from the start of the input; the rest may differ";
+
+/// The result of [`survey`].
+#[derive(Debug)]
+pub struct Surveyed {
+    /// The source's `path`.
+    pub source: String,
+    /// The inferred options.
+    pub sample: Sample,
+    /// The inference, which can be continued.
+    pub survey: Survey,
+    files: Vec<String>,
+}
 
 /// Infers the options of a source that reads a file, a folder or a pattern. Returns the source's `path` with them,
 /// which is a pattern if a folder has only subfolders or holds files of several kinds. It reads up to 256 MiB.
@@ -21,7 +35,7 @@ const FILE_BYTES: u64 = 16 << 10;
 /// # Errors
 /// Returns the cause if no file matches, or if the first one that is not empty cannot be understood.
 pub fn sample(path: &str) -> Result<(String, Sample), String> {
-    let (source, mut sample, files) = sample_files(path, &Hints::default(), &|bytes| bytes < 256 << 20)?;
+    let Surveyed { source, mut sample, files, .. } = survey(path, &Hints::default(), &|bytes| bytes < 256 << 20)?;
     sample.disorder = Disorder::of_files(&sample.options, &files);
     Ok((source, sample))
 }
@@ -31,23 +45,14 @@ pub fn sample(path: &str) -> Result<(String, Sample), String> {
 /// # Errors
 /// Fails as [`sample`] does.
 pub fn sample_fields(path: &str) -> Result<(String, Sample), String> {
-    survey(path, &Hints::default(), &|bytes| bytes < 1 << 20)
+    survey(path, &Hints::default(), &|bytes| bytes < 1 << 20).map(|it| (it.source, it.sample))
 }
 
 /// Like [`sample_fields`], but reads on while `proceed` accepts the number of bytes read so far.
 ///
 /// # Errors
 /// Fails as [`sample`] does, or if a hint is invalid.
-pub fn survey(path: &str, hints: &Hints, proceed: &dyn Fn(u64) -> bool) -> Result<(String, Sample), String> {
-    sample_files(path, hints, proceed).map(|(source, sample, _)| (source, sample))
-}
-
-/// Returns the source's `path`, the sample and all files.
-fn sample_files(
-    path: &str,
-    hints: &Hints,
-    proceed: &dyn Fn(u64) -> bool,
-) -> Result<(String, Sample, Vec<String>), String> {
+pub fn survey(path: &str, hints: &Hints, proceed: &dyn Fn(u64) -> bool) -> Result<Surveyed, String> {
     let (source, mut notes) =
         if Path::new(path).is_dir() { select(path, hints)? } else { (path.to_owned(), Vec::new()) };
     let is_empty = |file: &String| std::fs::metadata(file).is_ok_and(|it| it.len() == 0);
@@ -74,7 +79,7 @@ fn sample_files(
         match add(&mut survey, file, hints, &|bytes| proceed(bytes + number * FILE_BYTES)) {
             Ok(true) => {}
             Ok(false) => {
-                notes.push("the fields are inferred from the start of the input; the rest may differ".to_owned());
+                notes.push(PARTIAL_NOTE.to_owned());
                 is_complete = false;
                 break;
             }
@@ -86,7 +91,7 @@ fn sample_files(
     sample.is_complete = is_complete;
     sample.disorder.take_if(|_| files.len() > 1);
     sample.notes.extend(notes);
-    Ok((source, sample, files))
+    Ok(Surveyed { source, sample, survey, files })
 }
 
 /// Adds a file to a survey. Returns `false` if `proceed` stops that.
@@ -183,7 +188,11 @@ fn sample_parquet(path: &str) -> Result<Sample, String> {
     let columns = std::panic::catch_unwind(|| {
         let reader = SerializedFileReader::new(file).map_err(|error| error.to_string())?;
         let columns = reader.metadata().file_metadata().schema().get_fields().iter();
-        Ok(columns.map(|column| (column.name().to_owned(), parquet_type(column))).collect::<Vec<_>>())
+        Ok(columns
+            .map(|column| {
+                (column.name().to_owned(), crate::parquet::column_type(column).map(squall_formats::FieldType::of))
+            })
+            .collect::<Vec<_>>())
     });
     let columns = columns.unwrap_or_else(|_| Err("the file is damaged".to_owned()));
     let columns = columns.map_err(|cause: String| format!("cannot read {path} as Parquet: {cause}"))?;
@@ -194,36 +203,4 @@ fn sample_parquet(path: &str) -> Result<Sample, String> {
         .notes
         .extend(unsupported.map(|(name, _)| format!("the column {name:?} is an INTERVAL, which cannot be read")));
     Ok(sample)
-}
-
-/// Returns the field type that holds every value of a top-level column, or `None` if it cannot be read.
-#[cfg(feature = "s3")]
-fn parquet_type(column: &parquet::schema::types::Type) -> Option<squall_formats::FieldType> {
-    use parquet::basic::{ConvertedType as Converted, LogicalType as Logical, Repetition, Type as Physical};
-    use squall_formats::FieldType;
-
-    let info = column.get_basic_info();
-    if column.is_group() || (info.has_repetition() && info.repetition() == Repetition::REPEATED) {
-        return Some(FieldType::Json);
-    }
-    Some(match (info.converted_type(), info.logical_type_ref(), column.get_physical_type()) {
-        (Converted::INTERVAL, ..) => return None,
-        (Converted::DECIMAL, ..) if column.get_precision() <= 38 => {
-            FieldType::Decimal { precision: column.get_precision() as u8, scale: column.get_scale() as u8 }
-        }
-        (Converted::DATE, ..) => FieldType::Date,
-        (
-            Converted::DECIMAL | Converted::UTF8 | Converted::ENUM | Converted::TIME_MILLIS | Converted::TIME_MICROS,
-            ..,
-        )
-        | (_, Some(Logical::Uuid | Logical::Time(_)), _) => FieldType::Text,
-        (Converted::TIMESTAMP_MILLIS | Converted::TIMESTAMP_MICROS, ..)
-        | (_, Some(Logical::Timestamp(_)), _)
-        | (.., Physical::INT96) => FieldType::Timestamp,
-        (Converted::JSON, ..) => FieldType::Json,
-        (_, Some(Logical::Float16), _) | (.., Physical::FLOAT | Physical::DOUBLE) => FieldType::Float,
-        (.., Physical::BOOLEAN) => FieldType::Bool,
-        (.., Physical::INT32 | Physical::INT64) => FieldType::Int,
-        (.., Physical::BYTE_ARRAY | Physical::FIXED_LEN_BYTE_ARRAY) => FieldType::Bytes,
-    })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{mem, thread};
 
 use schemars::JsonSchema;
@@ -10,7 +11,7 @@ use squall::{
     Column, Discovery, Next, OnError, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
     SpoutDeclarer, TopologyBuilder,
 };
-use squall_formats::{DecodeOptions, Decoder, Pushdown, SourceOptions};
+use squall_formats::{Audit, DecodeOptions, Decoder, Pushdown, SourceOptions};
 
 use super::feed::Feed;
 use super::identity::{Locator, Position};
@@ -49,6 +50,10 @@ pub struct FileSourceOptions {
     /// The format of the files.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// Checks fields that were inferred from a sample. Once it has failed, the source emits no more rows.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub audit: Option<Arc<Audit>>,
 }
 
 impl<'de> Deserialize<'de> for FileSourceOptions {
@@ -62,7 +67,15 @@ impl<'de> Deserialize<'de> for FileSourceOptions {
 impl FileSourceOptions {
     /// Creates options that read `path` once.
     pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
-        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, chosen_on_loss: None, key: Vec::new(), decode }
+        Self {
+            path: path.into(),
+            follow: false,
+            on_loss: OnLoss::Fail,
+            chosen_on_loss: None,
+            key: Vec::new(),
+            decode,
+            audit: None,
+        }
     }
 
     pub(crate) fn loss_option(&self) -> LossOption {
@@ -85,7 +98,11 @@ impl FileSourceOptions {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let fields = field_names(columns, &self.key);
         let source = SourceOptions::stream().keyed_by(&self.key).on_error(on_error);
-        let decoder = Decoder::for_source(&self.decode.for_path(&self.path), source, pushdown).map_err(first_error)?;
+        let options = self.decode.for_path(&self.path);
+        let decoder = match &self.audit {
+            Some(audit) => audit.decoder(&options, pushdown).map_err(first_error)?,
+            None => Decoder::for_source(&options, source, pushdown).map_err(first_error)?,
+        };
         let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.loss_option());
         Ok(move || FileSource {
             path: path.clone(),

@@ -5,8 +5,10 @@ mod dictionary;
 mod read;
 #[cfg(test)]
 mod tests;
+mod types;
 mod values;
 mod write;
 
 pub(crate) use read::ParquetReader;
+pub(crate) use types::column_type;
 pub(crate) use write::{pack_row, write_file};

@@ -11,6 +11,7 @@ use squall::{RecordBatch, Value};
 use squall_formats::Decoder;
 
 use super::column::Column;
+use super::types::{self, Place};
 use super::values::{self, Values};
 
 /// The size of a row is unknown until it is read, so batches start small and grow towards these limits.
@@ -70,8 +71,8 @@ pub(crate) struct ParquetReader {
     file: SerializedFileReader<File>,
     name: Arc<str>,
     decoder: Decoder,
-    /// The alternative top-level columns of each field.
-    selected: Vec<Vec<usize>>,
+    /// The alternative columns of each field.
+    selected: Vec<Vec<Place>>,
     /// The readers of those columns in the current row group.
     readers: Vec<Vec<Values>>,
     /// The fields that come from the path of the file.
@@ -113,8 +114,10 @@ impl ParquetReader {
         let file = guarded(name, || read_footer(file))
             .map_err(|error| format!("{error}; replace it with a complete Parquet file, or remove it"))?;
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
-        let names: Vec<_> = columns.iter().map(|column| column.name()).collect();
+        let places = types::places(columns);
+        let names: Vec<_> = places.iter().map(|place| place.path.as_str()).collect();
         let selected = decoder.select_columns_in(name, &names);
+        let selected = selected.iter().map(|all| all.iter().map(|index| places[*index].clone()).collect()).collect();
         let folders = decoder.folder_values(name).map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());
         Ok(Self {
@@ -165,7 +168,8 @@ impl ParquetReader {
             let group = self.file.get_row_group(self.next_group)?;
             (self.row, self.next_group) = (self.group_end, self.next_group + 1);
             self.group_end = self.row.saturating_add(u64::try_from(group.metadata().num_rows())?);
-            let open = |columns: &Vec<usize>| columns.iter().map(|&column| values::open(&*group, column)).collect();
+            let open =
+                |places: &Vec<Place>| places.iter().map(|it| values::open(&*group, it.column, &it.keys)).collect();
             self.readers = self.selected.iter().map(open).collect::<Result<_>>()?;
         }
         Ok(true)
@@ -176,9 +180,9 @@ impl ParquetReader {
         let schema = self.file.metadata().file_metadata().schema().get_fields();
         for (index, (alternatives, columns)) in self.readers.iter_mut().zip(&self.selected).enumerate() {
             let mut field: Option<Column> = None;
-            for (reader, column) in alternatives.iter_mut().zip(columns) {
+            for (reader, place) in alternatives.iter_mut().zip(columns) {
                 let mut values = reader(rows)?;
-                if values::is_local_time(&schema[*column]) {
+                if values::is_local_time(&schema[place.column]) {
                     values.convert_timestamps(|time| self.decoder.in_timezone(index, time));
                 }
                 if values.len() != rows {

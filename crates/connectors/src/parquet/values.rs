@@ -21,8 +21,8 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// Returns the values of the next rows, up to the given number.
 pub(super) type Values = Box<dyn FnMut(usize) -> Result<Column>>;
 
-/// Opens the top-level column with this index.
-pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
+/// Opens the top-level column with this index, or the member inside it to which `keys` lead.
+pub(super) fn open(group: &dyn RowGroupReader, index: usize, keys: &[String]) -> Result<Values> {
     let schema = group.metadata().schema_descr();
     let root = &schema.root_schema().get_fields()[index];
     let leaves: Vec<_> = (0..schema.num_columns()).filter(|&leaf| schema.get_column_root_idx(leaf) == index).collect();
@@ -36,7 +36,7 @@ pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
     }
     match leaves[..] {
         [leaf] if root.is_primitive() && schema.column(leaf).max_rep_level() == 0 => flat(group, leaf),
-        _ => nested(group, root.clone()),
+        _ => nested(group, root.clone(), keys.to_vec()),
     }
 }
 
@@ -121,13 +121,16 @@ fn read_text(mut reader: ColumnReaderImpl<ByteArrayType>, dictionary: Option<Dic
 }
 
 /// Reads a list, map or struct with the library's record reader, which is much slower than its column readers.
-fn nested(group: &dyn RowGroupReader, root: TypePtr) -> Result<Values> {
+fn nested(group: &dyn RowGroupReader, root: TypePtr, keys: Vec<String>) -> Result<Values> {
     let projection = Type::group_type_builder("schema").with_fields(vec![root.clone()]).build()?;
     let mut rows = TreeBuilder::new().as_iter(Arc::new(SchemaDescriptor::new(projection.into())), group)?;
     Ok(Box::new(move |count| {
         let first =
             |row: parquet::record::Row| row.get_column_iter().next().map_or(Value::Null, |it| value(it.1, &root));
-        rows.by_ref().take(count).map(|row| row.map(first)).collect::<Result<_>>().map(Column::Values)
+        let inner = |whole: Value| {
+            keys.iter().try_fold(&whole, |it, key| it.as_map()?.get(key.as_str())).cloned().unwrap_or_default()
+        };
+        rows.by_ref().take(count).map(|row| row.map(first).map(inner)).collect::<Result<_>>().map(Column::Values)
     }))
 }
 

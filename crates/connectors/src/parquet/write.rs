@@ -1,8 +1,8 @@
 //! Writes Parquet files.
 //!
 //! A Parquet file cannot grow, so rows wait in a packed form that can: each value is a byte that says whether it is
-//! present, followed by its little-endian content. Strings and lists start with their length as a `u32`. Checkpoints
-//! store this form, so it must not change.
+//! present, followed by its little-endian content. Strings, lists and maps start with their length as a `u32`. A
+//! record is its members in order, and a map's key has no such byte. Checkpoints store this form, so it must not change.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{Type, TypePtr};
 use squall::{Column, DataType, Decimal, FromValue as _, Value};
+use squall_types::Shape;
 
 /// A row group ends at either limit, which bounds the memory of writers and readers.
 const GROUP_ROWS: usize = 128 << 10;
@@ -38,6 +39,9 @@ pub(crate) fn pack_row(columns: &[Column], row: &[Value], out: &mut Vec<u8>) -> 
             format!(
                 "{value} in the column `{name}` does not fit in decimal({precision}, {scale}); cast it to another type"
             )
+        }
+        Some((Column { name, data_type: data_type @ DataType::Nested(_), .. }, _)) => {
+            format!("a member of the column `{name}` does not fit {data_type}; change that type, or cast it to json")
         }
         Some((Column { name, data_type, .. }, value)) => {
             format!("the column `{name}` has the type {data_type}, but the value is a {}", value.type_name())
@@ -80,9 +84,39 @@ fn pack(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> bool {
             out.extend_from_slice(&(items.len() as u32).to_le_bytes());
             return data_type.item().is_some_and(|item_type| items.iter().all(|item| pack(item_type, item, out)));
         }
-        _ => return false,
+        _ => return data_type.shape().is_some_and(|shape| pack_nested(shape, value, out)),
     }
     true
+}
+
+fn pack_nested(shape: &Shape, value: &Value, out: &mut Vec<u8>) -> bool {
+    let member = |data_type: DataType, json: &Value, out: &mut Vec<u8>| {
+        data_type.decode_member(json).is_some_and(|value| pack(data_type, &value, out))
+    };
+
+    match (shape, value) {
+        (Shape::Record(members), Value::Map(entries)) => {
+            // The file would lose an undeclared key of a verbatim field.
+            let values = || members.iter().map(|it| entries.get(it.name.as_str()));
+            values().flatten().count() == entries.len()
+                && members
+                    .iter()
+                    .zip(values())
+                    .all(|(it, json)| member(it.data_type, json.unwrap_or(&Value::Null), out))
+        }
+        (Shape::List(item_type), Value::List(items)) => {
+            out.extend_from_slice(&(items.len() as u32).to_le_bytes());
+            items.iter().all(|item| member(*item_type, item, out))
+        }
+        (Shape::Map(value_type), Value::Map(entries)) => {
+            out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
+            entries.iter().all(|(key, value)| {
+                pack_bytes(key.as_bytes(), out);
+                member(*value_type, value, out)
+            })
+        }
+        _ => false,
+    }
 }
 
 fn pack_bytes(bytes: &[u8], out: &mut Vec<u8>) {
@@ -90,7 +124,65 @@ fn pack_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// One column of a row group. Only the values of its type are used.
+/// The position of a value in its column, as Parquet encodes it.
+#[derive(Clone, Copy, Default)]
+struct Levels {
+    /// The number of optional and repeated fields around the value that are present.
+    definition: i16,
+    /// The depth of the list or map in which the value starts a further entry, or 0 if it starts a row.
+    repetition: i16,
+    /// The number of lists and maps around the value.
+    depth: i16,
+}
+
+/// Returns the number of leaf columns that store a type.
+fn leaves(data_type: DataType) -> usize {
+    match data_type.shape() {
+        None => 1,
+        Some(Shape::List(item)) => leaves(*item),
+        Some(Shape::Map(value)) => 1 + leaves(*value),
+        Some(Shape::Record(members)) => members.iter().map(|member| leaves(member.data_type)).sum(),
+    }
+}
+
+/// Moves a row or the members of a record from `packed` to their leaf columns. Returns `None` if they are cut off.
+fn unpack_members(members: &[Column], levels: Levels, mut buffers: &mut [Buffer], packed: &mut &[u8]) -> Option<()> {
+    members
+        .iter()
+        .try_for_each(|it| unpack(it.data_type, levels, buffers.split_off_mut(..leaves(it.data_type))?, packed))
+}
+
+fn unpack(data_type: DataType, mut levels: Levels, buffers: &mut [Buffer], packed: &mut &[u8]) -> Option<()> {
+    if packed.try_get_u8().ok()? == 0 {
+        buffers.iter_mut().for_each(|buffer| buffer.push_levels(levels));
+        return Some(());
+    }
+    levels.definition += 1;
+
+    let (entry_type, has_keys) = match (data_type.shape(), data_type.any_item()) {
+        (Some(Shape::Record(members)), _) => return unpack_members(members, levels, buffers, packed),
+        (Some(Shape::Map(value)), _) => (*value, true),
+        (_, Some(item)) => (item, false),
+        _ => return buffers[0].unpack_content(data_type, levels, packed),
+    };
+    let count = packed.try_get_u32_le().ok()?;
+    if count == 0 {
+        buffers.iter_mut().for_each(|buffer| buffer.push_levels(levels));
+    }
+
+    levels.definition += 1;
+    levels.depth += 1;
+    for _ in 0..count {
+        if has_keys {
+            buffers[0].unpack_content(DataType::Text, levels, packed)?;
+        }
+        unpack(entry_type, levels, &mut buffers[usize::from(has_keys)..], packed)?;
+        levels.repetition = levels.depth;
+    }
+    Some(())
+}
+
+/// One leaf column of a row group. Only the values of its type are used.
 #[derive(Default)]
 struct Buffer {
     definitions: Vec<i16>,
@@ -104,17 +196,13 @@ struct Buffer {
 }
 
 impl Buffer {
-    /// Moves one value from `packed` to the column. Returns `None` if it is cut off.
-    fn unpack(&mut self, data_type: DataType, packed: &mut &[u8]) -> Option<()> {
-        let is_present = packed.try_get_u8().ok()? != 0;
-        if let Some(item_type) = data_type.item() {
-            return self.unpack_list(item_type, is_present, packed);
-        }
-        self.definitions.push(is_present.into());
-        if is_present { self.unpack_content(data_type, packed) } else { Some(()) }
+    fn push_levels(&mut self, levels: Levels) {
+        self.definitions.push(levels.definition);
+        self.repetitions.push(levels.repetition);
     }
 
-    fn unpack_content(&mut self, data_type: DataType, packed: &mut &[u8]) -> Option<()> {
+    fn unpack_content(&mut self, data_type: DataType, levels: Levels, packed: &mut &[u8]) -> Option<()> {
+        self.push_levels(levels);
         match data_type {
             DataType::Bool => self.bools.push(packed.try_get_u8().ok()? != 0),
             DataType::Int | DataType::Timestamp => self.ints.push(packed.try_get_i64_le().ok()?),
@@ -131,27 +219,9 @@ impl Buffer {
         Some(())
     }
 
-    /// The definition levels are 0 for a null list, 1 for an empty one, 2 for a null item and 3 for any other.
-    fn unpack_list(&mut self, item_type: DataType, is_present: bool, packed: &mut &[u8]) -> Option<()> {
-        let count = if is_present { packed.try_get_u32_le().ok()? } else { 0 };
-        if count == 0 {
-            self.definitions.push(is_present.into());
-            self.repetitions.push(0);
-        }
-        for index in 0..count {
-            let has_item = packed.try_get_u8().ok()? != 0;
-            self.definitions.push(2 + i16::from(has_item));
-            self.repetitions.push((index > 0).into());
-            if has_item {
-                self.unpack_content(item_type, packed)?;
-            }
-        }
-        Some(())
-    }
-
     fn write(&self, writer: &mut ColumnWriter<'_>) -> Result<usize> {
         let definitions = Some(&self.definitions[..]);
-        let repetitions = Some(&self.repetitions[..]).filter(|levels| !levels.is_empty());
+        let repetitions = Some(&self.repetitions[..]);
         match writer {
             ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.bools, definitions, repetitions),
             ColumnWriter::Int32ColumnWriter(writer) => writer.write_batch(&self.days, definitions, repetitions),
@@ -187,37 +257,53 @@ fn field(name: &str, data_type: DataType) -> Result<TypePtr> {
                 .build()
                 .map(Arc::new);
         }
-        DataType::TextList | DataType::List(_) => {
-            let items = Type::group_type_builder("list").with_repetition(Repetition::REPEATED);
-            let items =
-                items.with_fields(vec![field("element", data_type.item().unwrap_or(DataType::Text))?]).build()?;
-            let list = Type::group_type_builder(name).with_repetition(Repetition::OPTIONAL);
-            return list
-                .with_logical_type(Some(LogicalType::List))
-                .with_fields(vec![items.into()])
-                .build()
-                .map(Arc::new);
-        }
+        DataType::TextList | DataType::List(_) | DataType::Nested(_) => return nested_field(name, data_type),
         _ => (Physical::BYTE_ARRAY, None),
     };
     let builder = Type::primitive_type_builder(name, physical).with_repetition(Repetition::OPTIONAL);
     builder.with_logical_type(logical).build().map(Arc::new)
 }
 
+fn nested_field(name: &str, data_type: DataType) -> Result<TypePtr> {
+    let repeated = |name, fields| {
+        let entry = Type::group_type_builder(name).with_repetition(Repetition::REPEATED).with_fields(fields);
+        entry.build().map(|entry| vec![Arc::new(entry)])
+    };
+
+    let (logical, fields) = match data_type.shape() {
+        Some(Shape::Record(members)) => (None, fields_of(members)?),
+        Some(Shape::Map(value)) => {
+            let key = Type::primitive_type_builder("key", Physical::BYTE_ARRAY).with_repetition(Repetition::REQUIRED);
+            let key = key.with_logical_type(Some(LogicalType::String)).build()?;
+            (Some(LogicalType::Map), repeated("key_value", vec![Arc::new(key), field("value", *value)?])?)
+        }
+        _ => {
+            let item = field("element", data_type.any_item().unwrap_or(DataType::Text))?;
+            (Some(LogicalType::List), repeated("list", vec![item])?)
+        }
+    };
+
+    let group = Type::group_type_builder(name).with_repetition(Repetition::OPTIONAL);
+    group.with_logical_type(logical).with_fields(fields).build().map(Arc::new)
+}
+
+fn fields_of(columns: &[Column]) -> Result<Vec<TypePtr>> {
+    columns.iter().map(|column| field(&column.name, column.data_type)).collect()
+}
+
 /// Converts packed rows to a file.
 pub(crate) fn write_file(columns: &[Column], mut packed: &[u8]) -> Result<Vec<u8>> {
-    let fields = columns.iter().map(|column| field(&column.name, column.data_type)).collect::<Result<_>>()?;
+    let fields = fields_of(columns)?;
     let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
     let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
     let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.into())?;
     while !packed.is_empty() {
-        let mut buffers: Vec<_> = columns.iter().map(|_| Buffer::default()).collect();
+        let mut buffers: Vec<_> =
+            columns.iter().flat_map(|it| 0..leaves(it.data_type)).map(|_| Buffer::default()).collect();
         let (mut rows, end) = (0, packed.len().saturating_sub(GROUP_BYTES));
         while rows < GROUP_ROWS && packed.len() > end {
-            for (buffer, column) in buffers.iter_mut().zip(columns) {
-                let cut_off = || ParquetError::EOF("the packed rows are cut off".to_owned());
-                buffer.unpack(column.data_type, &mut packed).ok_or_else(cut_off)?;
-            }
+            let cut_off = || ParquetError::EOF("the packed rows are cut off".to_owned());
+            unpack_members(columns, Levels::default(), &mut buffers, &mut packed).ok_or_else(cut_off)?;
             rows += 1;
         }
         let (mut group, mut buffers) = (file.next_row_group()?, buffers.into_iter());

@@ -22,7 +22,7 @@ pub(super) enum Format {
 
 impl Format {
     pub(super) fn new(input: DataType, sql_type: &str) -> Self {
-        match (input, sql_type) {
+        match (input.base(), sql_type) {
             (DataType::Text, "bytea") => Self::Hex,
             (DataType::Text, _) => Self::Plain,
             (DataType::Json, "json[]" | "jsonb[]") => Self::JsonArray,

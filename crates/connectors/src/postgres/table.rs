@@ -49,7 +49,7 @@ impl PostgresTableOptions {
             match column.data_type {
                 // A direct cast would round 1.5 silently.
                 DataType::Int => format!("{name}::text::bigint"),
-                DataType::Json => format!("to_json({name})::text"),
+                DataType::Json | DataType::Nested(_) => format!("to_json({name})::text"),
                 DataType::Date => format!("to_json({name}::date)::text"),
                 // A cast to the field's scale would round silently.
                 decimal if decimal.is_decimal() => format!("to_json({name}::numeric)::text"),

@@ -251,7 +251,7 @@ pub(super) fn sql_type(data_type: DataType) -> String {
         DataType::Float => "double precision",
         DataType::Bytes => "bytea",
         DataType::Timestamp => "timestamptz",
-        DataType::Json => "jsonb",
+        DataType::Json | DataType::Nested(_) => "jsonb",
         DataType::Date => "date",
         DataType::Numeric => "numeric",
         DataType::Decimal { precision, scale } => return format!("numeric({precision}, {scale})"),

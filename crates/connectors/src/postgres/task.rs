@@ -247,7 +247,7 @@ impl PostgresSink {
     fn refusal(&self, row: &[Value]) -> Option<String> {
         let mut values = row.iter().zip(&self.own.input).filter(|_| !self.replace_nul);
         let (_, column) = values.find(|(value, _)| encode::has_nul(value))?;
-        let kind = if column.data_type == DataType::Json { "JSON" } else { "text" };
+        let kind = if column.data_type.base() == DataType::Json { "JSON" } else { "text" };
         Some(format!(
             "the column `{}` holds the character NUL, which PostgreSQL cannot store in {kind}; set \
              `replace_nul = true` to replace it",

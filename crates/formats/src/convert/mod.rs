@@ -1,5 +1,6 @@
 //! Converts one CSV cell or JSON value to a typed [`Value`].
 
+mod nested;
 pub(crate) mod number;
 pub(crate) mod time;
 
@@ -159,7 +160,9 @@ impl Converter {
     fn other_json(&self, json: &str) -> Result<Value, String> {
         match (self.data_type, json.as_bytes().first()) {
             (_, None | Some(b'n')) => Ok(Value::Null),
-            (DataType::Json, _) | (DataType::TextList | DataType::List(_), Some(b'[')) => self.checked_tree(json),
+            (DataType::Json, _)
+            | (DataType::TextList | DataType::List(_), Some(b'['))
+            | (DataType::Nested(_), Some(b'[' | b'{')) => self.checked_tree(json),
             (_, Some(b'"')) => self.text(Jiter::new(json.as_bytes()).next_str().map_err(|error| invalid(&error))?),
             (expected, Some(b'{' | b'[')) => Err(format!(
                 "expected {expected}, found {}; declare the field as json, or set its `path` to a value inside",
@@ -182,6 +185,7 @@ impl Converter {
             ));
         }
         match self.data_type.item() {
+            None if self.data_type.shape().is_some() => self.nested_json(&tree(json)?),
             None => Ok(tree(json)?),
             Some(data_type) if json.starts_with('[') => Ok(Self { data_type, ..self.clone() }.items(json)?),
             Some(data_type) => Err(format!("expected a JSON array of {data_type}, found {}", quote(json))),

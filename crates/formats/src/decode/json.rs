@@ -52,23 +52,30 @@ pub(super) struct Node {
     key: Box<str>,
     index: Option<usize>,
     slot: Option<usize>,
+    /// The slot for the value if it is not an object.
+    pub scalar_slot: Option<usize>,
+    /// The slot for the value of any key that has no child.
+    pub other_keys_slot: Option<usize>,
     children: Vec<Node>,
 }
 
 impl Node {
     /// Adds a path and returns its slot. `slots` counts the slots in use.
     pub fn insert(&mut self, keys: &[String], slots: &mut usize) -> usize {
-        let Some((key, rest)) = keys.split_first() else {
-            return *self.slot.get_or_insert_with(|| {
-                *slots += 1;
-                *slots - 1
-            });
-        };
+        *self.descend(keys).slot.get_or_insert_with(|| {
+            *slots += 1;
+            *slots - 1
+        })
+    }
+
+    /// Returns the node of a path, which is added if it is new.
+    pub fn descend(&mut self, keys: &[String]) -> &mut Self {
+        let Some((key, rest)) = keys.split_first() else { return self };
         let at = self.children.iter().position(|child| *child.key == **key).unwrap_or_else(|| {
             self.children.push(Self { key: key.as_str().into(), index: key.parse().ok(), ..Self::default() });
             self.children.len() - 1
         });
-        self.children[at].insert(rest, slots)
+        self.children[at].descend(rest)
     }
 
     /// Validates `record` and fills `slots`. The slot of an absent value is empty.
@@ -94,6 +101,9 @@ impl Node {
             Peek::Array => self.array(parser, slots, depth)?,
             _ => parser.known_skip(peek)?,
         }
+        if let Some(slot) = self.scalar_slot.filter(|_| peek != Peek::Object) {
+            slots[slot] = start..parser.current_index();
+        }
         if let Some(slot) = self.slot {
             slots[slot] = start..parser.current_index();
         }
@@ -102,7 +112,7 @@ impl Node {
 
     fn object(&self, parser: &mut Jiter<'_>, slots: &mut [Range<usize>], depth: usize) -> Scanned {
         let depth = depth.checked_sub(1).ok_or(JsonError::TooDeep)?;
-        let other = Self::default();
+        let other = Self { slot: self.other_keys_slot, ..Self::default() };
         let find = |key: &str| self.children.iter().find(|child| *child.key == *key).unwrap_or(&other);
         let mut next = parser.known_object()?.map(find);
         while let Some(child) = next {

@@ -9,6 +9,7 @@ pub(crate) mod csv;
 mod debezium;
 mod direct;
 pub(crate) mod folders;
+pub(crate) mod inspect;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod pattern;
@@ -28,6 +29,7 @@ use squall::{RecordBatch, Timestamp, Value};
 use self::coverage::Tally;
 use self::csv::Header;
 use self::direct::Direct;
+use self::inspect::Unusual;
 use self::local_time::{Order, Recent, TAIL};
 use self::plan::Plan;
 use self::shape::Shape;
@@ -113,6 +115,7 @@ pub struct Decoder {
     /// The fields of the current chunk, or of the messages that this clone has decoded.
     tally: Tally,
     order: Order,
+    unusual: Unusual,
 }
 
 /// Sources decode each batch of messages with its own clone, so this reports a field as soon as it disappears.
@@ -194,6 +197,7 @@ impl Decoder {
             all_fields_seen: false,
             tally: Tally::default(),
             order: Order::default(),
+            unusual: Unusual::default(),
         }
     }
 
@@ -240,6 +244,7 @@ impl Decoder {
             }
         }
         self.tally = Tally::default();
+        self.unusual = Unusual::default();
         self.order.recent
     }
 
@@ -327,6 +332,14 @@ impl Decoder {
         if let Some((coverage, number)) = &chunk.coverage {
             coverage.add(*number, mem::take(&mut self.tally), &self.plan.presence);
         }
+        if let Some(inspection) = &self.plan.inspection {
+            inspection.inspector.report(chunk, &mem::take(&mut self.unusual));
+        }
+    }
+
+    /// Returns `true` if the decoder's [`Audit`](crate::Audit) has failed, so that its rows must be discarded.
+    pub fn is_contradicted(&self) -> bool {
+        self.plan.inspection.as_ref().is_some_and(|inspection| inspection.inspector.is_contradicted())
     }
 
     /// Decodes some records of a chunk. `text` is the chunk's data, if that is known to be UTF-8.
@@ -361,6 +374,7 @@ impl Decoder {
                 }
             };
             if let Err(reason) = result {
+                self.unusual.is_irregular = true;
                 out.rejected(bytes, format!("{}:{}", chunk.name, record.line), reason);
             }
         }
@@ -415,6 +429,9 @@ impl Decoder {
             }
         }
         let slots = &self.slots;
+        if let Some(inspection) = &plan.inspection {
+            inspection.object(text, slots, &mut self.unusual);
+        }
         let has = |field: usize| plan.slots[field].iter().any(|&slot| !slots[slot].is_empty());
         if plan.watched_slots.iter().any(|&slot| slots[slot].is_empty()) {
             self.tally.add_partial(plan.names.len(), has);
@@ -471,6 +488,9 @@ impl Decoder {
             return Ok(());
         }
         header.check(&cells)?;
+        if let Some(inspection) = &self.plan.inspection {
+            inspection.row(&cells, &mut self.unusual);
+        }
         emit_in_place(&self.plan, &mut self.row, &mut self.order, out, |field, converter, value| {
             let cell = header.columns[field].iter().map(|&column| cells.get(column)).find(|cell| !cell.is_empty());
             if !cell.is_some_and(|cell| converter.common_cell(cell, value)) {

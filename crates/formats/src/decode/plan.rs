@@ -8,6 +8,7 @@ use squall_types::{MAX_JSON_MEMORY, json_memory};
 use super::coverage::Coverage;
 use super::csv::Header;
 use super::debezium::{self, Decimals};
+use super::inspect::Inspection;
 use super::json::{self, Node};
 use super::local_time::LocalTimes;
 use super::presence::Presence;
@@ -73,6 +74,7 @@ pub(crate) struct Plan {
     pub(super) skipped_text: Vec<usize>,
     pub(super) filter: Option<Filter>,
     pub(super) event_time: Option<usize>,
+    pub(super) inspection: Option<Inspection>,
 }
 
 impl Plan {
@@ -112,8 +114,7 @@ impl Plan {
         let used_of = |data_type| -> Vec<usize> {
             (0..paths.len()).filter(|field| is_used(field) && converters[*field].data_type == data_type).collect()
         };
-        let has_trees =
-            !used_of(DataType::Json).is_empty() || converters.iter().any(|it| it.data_type.item().is_some());
+        let has_trees = !used_of(DataType::Json).is_empty() || converters.iter().any(has_parts);
         let local_times =
             zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
         // The times of rows that the filter drops are part of the input's order too.
@@ -161,7 +162,16 @@ impl Plan {
             folders,
             filter: pushdown.filter.as_ref().map(|(_, filter)| filter.clone()),
             event_time: pushdown.event_time,
+            inspection: None,
         })
+    }
+
+    /// Makes the decoders of chunks test each record. `paths` are the input's columns, which flatten `depth` levels.
+    pub fn inspect(&mut self, mut inspection: Inspection, paths: &[&str], depth: usize) {
+        if self.format == Format::Json {
+            inspection.locate(paths, depth, &mut self.tree, &mut self.slot_count);
+        }
+        self.inspection = Some(inspection);
     }
 
     /// Estimates the memory that the lists and maps of a record take once it is decoded.
@@ -175,6 +185,10 @@ impl Plan {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn has_parts(converter: &Converter) -> bool {
+    converter.data_type.item().is_some() || converter.data_type.shape().is_some()
 }
 
 fn message_header(dialect: Dialect, options: &DecodeOptions, paths: &[Vec<String>]) -> Header {
@@ -228,7 +242,7 @@ fn key(source: SourceOptions<'_>, format: Format, fields: &Fields) -> Result<Opt
 }
 
 fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pattern: Option<&Pattern>) -> Converter {
-    let data_type = DataType::from(field.kind);
+    let data_type = if field.verbatim { DataType::Json } else { field.kind.into() };
     let ready_format = pattern.and_then(Pattern::time_format).filter(|_| data_type == DataType::Timestamp);
     let is_number = matches!(
         data_type.item().unwrap_or(data_type),
@@ -335,7 +349,12 @@ fn check(options: &DecodeOptions, source: SourceOptions<'_>, fields: &Fields) ->
 
 fn check_field(field: &Field, format: Format) -> Result<(), String> {
     let data_type = DataType::from(field.kind);
+    let is_nested = data_type.shape().is_some();
+    if field.verbatim && !is_nested {
+        return Err("`verbatim` applies only to nested types; remove it".to_owned());
+    }
     if data_type.item().unwrap_or(data_type).base() != DataType::Timestamp
+        && (!is_nested || field.verbatim)
         && (field.format.is_some() || field.unit.is_some())
     {
         return Err("`format` and `unit` apply only to timestamps and dates; remove them or change the type".to_owned());

@@ -203,6 +203,7 @@ fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
         _ if has_type(value, converter) => Ok(value.clone()),
         (Value::Str(text), DataType::Bytes) => Ok(Value::Bytes(text.as_bytes().into())),
         (Value::Str(text), _) => converter.text(text),
+        (Value::List(_) | Value::Map(_), DataType::Nested(_)) => converter.nested(value, convert),
         (Value::List(items), DataType::List(_) | DataType::TextList) => {
             let converter =
                 Converter { data_type: converter.data_type.item().unwrap_or(DataType::Json), ..converter.clone() };

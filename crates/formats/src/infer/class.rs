@@ -8,7 +8,7 @@ const NULL_MARKERS: [&str; 12] = ["na", "n/a", "#n/a", "n.a.", "<na>", "null", "
 /// The times of day that can follow a date such as `12/31/2025`.
 const CLOCKS: [&str; 5] = ["", " %H:%M", " %H:%M:%S%.f", " %I:%M %p", " %I:%M:%S %p"];
 /// A number with more places is a measurement. Products of such decimals would soon run out of digits.
-const MAX_DECIMAL_PLACES: usize = 8;
+pub(super) const MAX_DECIMAL_PLACES: usize = 8;
 
 /// The place in which a value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,12 @@ pub(super) enum Context {
     SemicolonCell,
     JsonString,
     JsonScalar,
+}
+
+impl Context {
+    pub fn of_cells(delimiter: u8) -> Self {
+        if delimiter == b';' { Self::SemicolonCell } else { Self::Cell }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

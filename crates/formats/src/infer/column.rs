@@ -1,10 +1,17 @@
 //! Chooses the type of a field from the classes of its values.
 
+use squall::{Column, DataType};
+use squall_types::Shape;
+
 use super::class::{Class, Context, Magnitude, Number, Precision};
 use super::observed::Observed;
+use super::structure::Structure;
 use crate::convert::time;
 use crate::error::quote;
 use crate::{Field, FieldType, TimeUnit};
+
+/// In a column whose name has one of these words, `3.1` and `3.10` differ.
+pub(super) const VERSION_WORDS: [&str; 4] = ["version", "ver", "release", "section"];
 
 /// The decimal separator of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +71,7 @@ impl Choice<'_> {
             Some(kind) => Field::new(kind),
             None => self.guess(),
         };
-        if matches!(field.kind, FieldType::Text | FieldType::Json) {
+        if matches!(field.kind, FieldType::Text | FieldType::Json | FieldType::Nested(_)) {
             return field;
         }
 
@@ -82,7 +89,12 @@ impl Choice<'_> {
     fn guess(&mut self) -> Field {
         let column = self.column;
         if column.classes().any(|class| class == Class::Nested) {
-            return FieldType::Json.into();
+            if column.structure.has_other_times() {
+                let help = "set its type, or convert them with to_timestamp";
+                self.notes
+                    .push(format!("`{}` has times that are text, because they are not ISO 8601; {help}", self.name));
+            }
+            return nested_field(&column.structure);
         }
         if column.has_only(|class| class == Class::Bool) {
             return FieldType::Bool.into();
@@ -178,7 +190,7 @@ impl Choice<'_> {
         let is_signed = column.number(|it| it.sign == Some(b'-')).is_some();
         let plus = column.number(|it| !is_signed && it.sign == Some(b'+')).map(str::to_owned);
         let code = self.with_precision(&[Precision::BareExponent, Precision::HugeInt]).or(plus);
-        let version = self.version().filter(|_| self.is_named(&["version", "ver", "release", "section"]));
+        let version = self.version().filter(|_| self.is_named(&VERSION_WORDS));
         let Some(example) = code.filter(|_| !self.has_fractions()).or(version) else { return false };
         self.note("is text because of", &example, help);
         true
@@ -262,7 +274,49 @@ pub(super) fn widen(a: FieldType, b: FieldType) -> FieldType {
         _ if is_exact(a) && is_exact(b) => FieldType::Numeric,
         (other, FieldType::Float) | (FieldType::Float, other) if is_exact(other) => FieldType::Float,
         (FieldType::Date, FieldType::Timestamp) | (FieldType::Timestamp, FieldType::Date) => FieldType::Timestamp,
+        (FieldType::Nested(_), _) | (_, FieldType::Nested(_)) => {
+            widen_nested(a.into(), b.into()).map_or(FieldType::Json, FieldType::of)
+        }
         (FieldType::Json, _) | (_, FieldType::Json) => FieldType::Json,
+        (FieldType::TextList | FieldType::List(_), _) | (_, FieldType::TextList | FieldType::List(_)) => {
+            FieldType::Json
+        }
         _ => FieldType::Text,
+    }
+}
+
+fn widen_member(a: DataType, b: DataType) -> DataType {
+    widen(FieldType::of(a), FieldType::of(b)).into()
+}
+
+fn widen_nested(a: DataType, b: DataType) -> Option<DataType> {
+    let shape = match (a.shape()?.clone(), b.shape()?) {
+        (Shape::List(a), Shape::List(b)) => Shape::List(widen_member(a, *b)),
+        (Shape::Map(a), Shape::Map(b)) => Shape::Map(widen_member(a, *b)),
+        (Shape::Record(mut members), Shape::Record(others)) => {
+            merge_members(&mut members, others);
+            Shape::Record(members)
+        }
+        _ => return None,
+    };
+
+    DataType::nested(shape).ok()
+}
+
+/// Adds the members of another version of a record, and widens the types in which the two differ.
+pub(super) fn merge_members(members: &mut Vec<Column>, others: &[Column]) {
+    for other in others {
+        match members.iter_mut().find(|member| member.name == other.name) {
+            Some(member) => member.data_type = widen_member(member.data_type, other.data_type),
+            None => members.push(other.clone()),
+        }
+    }
+}
+
+/// Returns a field for JSON arrays or objects. It is verbatim, so that later input cannot lose a key.
+pub(super) fn nested_field(structure: &Structure) -> Field {
+    match structure.data_type() {
+        DataType::Nested(nested) => Field { verbatim: true, ..Field::new(FieldType::Nested(nested)) },
+        _ => FieldType::Json.into(),
     }
 }

@@ -1,21 +1,23 @@
 //! Collects the paths and the values of a JSON sample.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiter::{Jiter, Peek};
 
 use super::MAX_RECORDS;
-use super::class::{Class, Context};
+use super::class::Class;
 use super::observed::{Columns, Observed};
 use super::sample::Sample;
+use super::structure::Structure;
 use crate::decode::json;
 use crate::decode::shape::{self, Shape};
 use crate::error::quote;
 use crate::read::layout;
 use crate::read::scan::{Framing, Scanner};
 
-/// Objects below this depth become one `json` field.
-const FLATTENED_DEPTH: usize = 3;
+/// Objects below this depth become one field.
+pub(super) const FLATTENED_DEPTH: usize = 3;
 
 /// Returns `true` if the sample is JSON. With `may_unwrap`, sets `records` for a wrapped array.
 pub(super) fn recognize(text: &str, end: bool, may_unwrap: bool, sample: &mut Sample) -> bool {
@@ -93,7 +95,7 @@ fn count_paths(records: &[&str]) -> usize {
 #[derive(Default)]
 pub(super) struct Walker {
     shape: Shape,
-    /// The scalar of each column in the current record.
+    /// The value of each column in the current record.
     slots: Vec<Range<usize>>,
     path: String,
     /// The paths of the current record, one after another.
@@ -111,13 +113,8 @@ impl Walker {
             return;
         }
 
-        for (column, slot) in columns.all.iter_mut().zip(&mut self.slots).filter(|it| !it.0.is_settled) {
-            let value = &record[std::mem::take(slot)];
-            match value.as_bytes().first() {
-                None | Some(b'n') => {}
-                Some(b'"') => column.add(Jiter::new(value.as_bytes()).next_str().unwrap_or(value), Context::JsonString),
-                Some(_) => column.add(value, Context::JsonScalar),
-            }
+        for (column, slot) in columns.all.iter_mut().zip(&mut self.slots).filter(|it| !it.0.is_ignored) {
+            column.add_json(&record[std::mem::take(slot)]);
         }
     }
 
@@ -135,7 +132,8 @@ impl Walker {
         for (path, value) in self.leaves.drain(..) {
             let Some(index) = columns.index(&self.paths[path]) else { continue };
             self.slots.resize(columns.all.len(), 0..0);
-            if record[value.start..].starts_with(['{', '[']) {
+            // A slot with an array or an object rules out the fast path, which would not show changes inside it.
+            if columns.all[index].is_ignored && record[value.start..].starts_with(['{', '[']) {
                 columns.all[index].add_example(Class::Nested, "");
             } else {
                 self.slots[index] = value;
@@ -180,7 +178,26 @@ pub(super) fn resolve_parents(columns: &mut Vec<Observed>) {
         let keep = !is_parent || !column.examples.is_empty();
         if is_parent {
             column.add_example(Class::Nested, "");
+            column.structure = Structure::MIXED;
         }
         keep
     });
+}
+
+/// Returns the path and the structure of each object whose members are columns.
+pub(super) fn parents(columns: &Columns) -> BTreeMap<String, Structure> {
+    let mut parents = BTreeMap::<String, Structure>::new();
+
+    for column in &columns.all {
+        let keys = json::parse_path(&column.path).unwrap_or_default();
+        for depth in 1..keys.len() {
+            let parent = parents.entry(json::format_path(&keys[..depth])).or_default();
+            // The keys beyond the limit are not known.
+            if columns.overflow.is_some() {
+                *parent = Structure::MIXED;
+            }
+            keys[depth..].iter().fold(parent, |object, key| object.member(key)).merge(column.structure.clone());
+        }
+    }
+    parents
 }

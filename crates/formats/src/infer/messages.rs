@@ -1,7 +1,9 @@
 //! Infers fields from the messages of a broker.
 
+use std::collections::BTreeSet;
 use std::io::Cursor;
 
+use super::column::merge_members;
 use super::head::Head;
 use super::hints::Hints;
 use super::sample::Sample;
@@ -22,7 +24,11 @@ pub fn infer_messages(
 ) -> Result<Sample, ReadError> {
     let fail = |reason: String| ReadError::Content { position: name.to_owned(), reason };
     let schemas = schema::open(&DecodeOptions::new(Format::Json, Fields::new()), registry, true)?;
-    let text_of = |message: &[u8]| {
+
+    let mut seen = BTreeSet::new();
+    let mut columns = Vec::new();
+    let mut has_text = false;
+    let mut text_of = |message: &[u8]| {
         let Some(schemas) = &schemas else {
             let text = json_of(message);
             if text.len() < message.len() && !text.starts_with(b"{") {
@@ -33,8 +39,14 @@ pub fn infer_messages(
 
         schemas.load(std::iter::once(message), true).map_err(|error| fail(error.to_string()))?;
         Ok(match schemas.read(message, &Selection::ALL) {
-            Ok(Payload::Text(text)) => text.to_vec(),
-            Ok(Payload::Tree(tree, _)) => tree.to_json().into_bytes(),
+            Ok(Payload::Text(text)) => {
+                has_text = true;
+                text.to_vec()
+            }
+            Ok(Payload::Tree(tree, _)) => {
+                merge_members(&mut columns, &schemas.new_columns(message, &mut seen).unwrap_or_default());
+                tree.to_json().into_bytes()
+            }
             // The source rejects the message.
             Err(_) => Vec::new(),
         })
@@ -62,8 +74,18 @@ pub fn infer_messages(
     loop {
         let lines = next_lines()?;
         if lines.is_empty() || !survey.needs_records() {
-            return survey.sample();
+            break;
         }
         survey.read(Cursor::new(lines), name, &|_| true)?;
     }
+
+    // The values decide only if some messages have no schema.
+    let by_values = survey.sample()?;
+    if has_text || columns.is_empty() {
+        return Ok(by_values);
+    }
+
+    let mut sample = Survey::of_schema(Sample::of_record(Format::Json, &columns), &hints).sample()?;
+    sample.disorder = by_values.disorder;
+    Ok(sample)
 }

@@ -1,5 +1,6 @@
 //! Infers the format and the fields of an input.
 
+mod audit;
 mod class;
 mod column;
 mod disorder;
@@ -12,6 +13,7 @@ mod name;
 mod observed;
 mod records;
 mod sample;
+mod structure;
 mod survey;
 mod table;
 
@@ -19,6 +21,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+pub use self::audit::Audit;
 pub use self::disorder::Disorder;
 pub use self::hints::Hints;
 pub use self::messages::infer_messages;

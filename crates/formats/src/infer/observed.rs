@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use jiter::Jiter;
+
 use super::class::{Class, Context, Number};
+use super::structure::Structure;
 
 pub(super) const MAX_FIELDS: usize = 200;
 /// A value that can only be text settles its column once there are this many, which are enough to choose a note.
@@ -19,6 +22,10 @@ pub(super) struct Observed {
     pub words: u64,
     /// Whether further scalars are ignored.
     pub is_settled: bool,
+    /// Whether the contents of further arrays and objects are ignored too.
+    pub is_ignored: bool,
+    /// The JSON values, described as members of a nested field.
+    pub structure: Structure,
     null_values: Arc<[String]>,
 }
 
@@ -38,6 +45,27 @@ impl Observed {
         self.words += u64::from(class == Class::Word);
         self.is_settled = self.values >= MIN_VALUES && matches!(class, Class::Word | Class::Code | Class::Decorated);
         self.add_example(class, text);
+    }
+
+    /// Adds a valid JSON value. Empty text stands for an absent one.
+    #[inline]
+    pub fn add_json(&mut self, json: &str) {
+        match json.as_bytes().first() {
+            None | Some(b'n') => return,
+            Some(b'{' | b'[') => self.add_example(Class::Nested, ""),
+            Some(_) if self.is_settled => {}
+            Some(b'"') => self.add(Jiter::new(json.as_bytes()).next_str().unwrap_or(json), Context::JsonString),
+            Some(_) => self.add(json, Context::JsonScalar),
+        }
+
+        if !self.is_ignored {
+            self.structure.add(json);
+        }
+    }
+
+    /// Returns `true` if no later scalar can make the column anything but text.
+    pub fn is_text(&self) -> bool {
+        self.classes().any(|class| matches!(class, Class::Word | Class::Code | Class::Decorated))
     }
 
     #[inline]
@@ -116,7 +144,8 @@ impl Columns {
 
     /// Returns the same columns without their values.
     pub fn blank(&self) -> Self {
-        let blank = |it: &Observed| Observed { is_settled: it.is_settled, ..self.column(&it.path) };
+        let blank =
+            |it: &Observed| Observed { is_settled: it.is_settled, is_ignored: it.is_ignored, ..self.column(&it.path) };
         Self {
             all: self.all.iter().map(blank).collect(),
             indexes: self.indexes.clone(),
@@ -125,8 +154,12 @@ impl Columns {
         }
     }
 
-    /// Adds the values of later records.
-    pub fn merge(&mut self, later: Self) {
+    /// Adds the values of later records. Returns `true` if they may change a field.
+    pub fn merge(&mut self, later: Self) -> bool {
+        let size = |all: &[Observed]| all.iter().map(|it| 1 + it.examples.len()).sum::<usize>();
+        let size_before = size(&self.all);
+        let mut is_wider = self.overflow.is_none() && later.overflow.is_some();
+
         for column in later.all {
             let Some(index) = self.index(&column.path) else { continue };
             let known = &mut self.all[index];
@@ -134,7 +167,13 @@ impl Columns {
             known.words += column.words;
             known.is_settled |= column.is_settled;
             column.examples.iter().for_each(|(class, text)| known.add_example(*class, text));
+
+            let before = known.structure.clone();
+            known.structure.merge_bounded(column.structure);
+            is_wider |= known.structure != before;
         }
+
         self.overflow = self.overflow.take().or(later.overflow);
+        is_wider || size(&self.all) != size_before
     }
 }

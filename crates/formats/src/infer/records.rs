@@ -51,10 +51,13 @@ impl Findings {
         Self { columns, has_utf8, has_invalid_utf8 }
     }
 
-    pub fn merge(&mut self, later: Self) {
-        self.columns.merge(later.columns);
+    /// Returns `true` if the later findings may change an option.
+    pub fn merge(&mut self, later: Self) -> bool {
+        let encodings = [self.has_utf8, self.has_invalid_utf8];
         self.has_utf8 |= later.has_utf8;
         self.has_invalid_utf8 |= later.has_invalid_utf8;
+
+        self.columns.merge(later.columns) || encodings != [self.has_utf8, self.has_invalid_utf8]
     }
 }
 
@@ -65,7 +68,7 @@ fn was_utf8(text: &str) -> bool {
 }
 
 fn observe_rows<'a>(records: impl Iterator<Item = Cow<'a, str>>, header: &Header, columns: &mut Columns) {
-    let context = if header.dialect.delimiter == b';' { Context::SemicolonCell } else { Context::Cell };
+    let context = Context::of_cells(header.dialect.delimiter);
     let paths = table::paths(&header.names);
 
     let mut open = Vec::new();

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use squall::{Column, DataType};
+
 use super::disorder::Disorder;
 use super::hints::Hints;
 use super::{column, name, table};
-use crate::decode::json::format_path;
+use crate::decode::json::{format_path, push_key};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format};
 
 /// The result of [`infer`](crate::infer()).
@@ -21,6 +23,9 @@ pub struct Sample {
     pub disorder: Option<Disorder>,
     /// Whether the fields suit the whole input, and not only its start.
     pub is_complete: bool,
+    /// Other ways to read the same values: the JSON objects whose members are fields, and the members of the records
+    /// in a schema.
+    pub alternatives: Fields,
     headings: BTreeMap<String, String>,
 }
 
@@ -54,6 +59,7 @@ impl Sample {
                 Some((_, known)) if (known.kind, known.unit) == (field.kind, field.unit) => {}
                 Some((_, known)) => {
                     (known.kind, known.unit) = (column::widen(known.kind, field.kind), None);
+                    known.verbatim &= matches!(known.kind, FieldType::Nested(_));
                     known.leading_zeros =
                         known.leading_zeros.filter(|_| matches!(known.kind, FieldType::Float | FieldType::Numeric));
                 }
@@ -76,6 +82,7 @@ impl Sample {
             notes: Vec::new(),
             disorder: None,
             is_complete: true,
+            alternatives: Fields::new(),
             headings: BTreeMap::new(),
         }
     }
@@ -100,12 +107,44 @@ impl Sample {
             return Err(io::Error::other("the Avro file's schema is not a record"));
         }
 
-        let paths = Vec::from_iter(columns.iter().map(|(name, _)| format_path(std::slice::from_ref(name))));
-        let mut sample = Self::empty(Format::Avro);
-        for ((path, name), (_, kind)) in paths.iter().zip(name::identifiers(&paths)).zip(columns) {
-            sample.declare(name, path, Field::new(kind), &[]);
+        Ok(Self::of_record(Format::Avro, &columns))
+    }
+
+    /// Declares a field for each member of a record.
+    pub(super) fn of_record(format: Format, members: &[Column]) -> Self {
+        let paths = Vec::from_iter(members.iter().map(|it| format_path(std::slice::from_ref(&it.name))));
+        let mut sample = Self::empty(format);
+
+        for ((path, name), member) in paths.iter().zip(name::identifiers(&paths)).zip(members) {
+            sample.declare(name, path, Field::new(FieldType::of(member.data_type)), &[]);
         }
-        Ok(sample)
+        sample
+    }
+
+    /// Adds one of the [`alternatives`](Self::alternatives), unless a field has its name or its path.
+    pub(super) fn offer(&mut self, path: &str, field: Field) {
+        let name = name::identifier(path, &Fields::new());
+        if self.headings.iter().any(|(known, heading)| *known == name || heading == path) {
+            return;
+        }
+
+        self.headings.insert(name.clone(), path.to_owned());
+        self.alternatives = std::mem::take(&mut self.alternatives).with(name, field.paths([path]));
+    }
+
+    /// Offers `depth` levels of the members of the record at `path`.
+    pub(super) fn offer_members(&mut self, path: &str, record: DataType, depth: usize) {
+        for member in record.members().filter(|_| depth > 0).unwrap_or_default() {
+            if self.options.format == Some(Format::Parquet) && member.name.contains(['.', '[']) {
+                continue;
+            }
+
+            let mut path = path.to_owned();
+            push_key(&mut path, &member.name);
+
+            self.offer(&path, FieldType::of(member.data_type).into());
+            self.offer_members(&path, member.data_type, depth - 1);
+        }
     }
 
     /// Applies the user's settings to fields that a schema or a pattern has fixed.
@@ -124,11 +163,11 @@ impl Sample {
 }
 
 #[cfg(feature = "avro")]
-fn avro_columns(stream: impl Read) -> io::Result<Vec<(String, FieldType)>> {
+fn avro_columns(stream: impl Read) -> io::Result<Vec<Column>> {
     crate::schema::Container::new(stream).map(|file| file.columns())
 }
 
 #[cfg(not(feature = "avro"))]
-fn avro_columns(_: impl Read) -> io::Result<Vec<(String, FieldType)>> {
+fn avro_columns(_: impl Read) -> io::Result<Vec<Column>> {
     Err(io::Error::other("this is an Avro file, which needs a build with the cargo feature `avro`"))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use super::class::{Class, Context};
-use super::column::{Choice, Separator};
+use super::column::{Choice, Separator, nested_field};
 use super::head::{self, Head};
 use super::hints::Hints;
 use super::observed::{Columns, MAX_FIELDS, Observed};
@@ -33,7 +33,7 @@ pub struct Survey {
     /// The layout. It has fields only if they do not depend on the records.
     base: Sample,
     head: Option<Arc<Head>>,
-    findings: Findings,
+    pub(super) findings: Findings,
     folders: Columns,
     bytes: u64,
 }
@@ -91,7 +91,8 @@ impl Survey {
         for column in &mut self.findings.columns.all {
             // The decimal separator depends on all columns of such a file.
             let has_semicolons = column.number(|it| it.context == Context::SemicolonCell).is_some();
-            column.is_settled |= headings.contains(&column.path) && !has_semicolons;
+            column.is_ignored |= headings.contains(&column.path) && !has_semicolons;
+            column.is_settled |= column.is_ignored;
         }
     }
 
@@ -199,7 +200,7 @@ impl Survey {
             pending += 1;
         };
 
-        (0..pending).for_each(|_| self.findings.merge(next()));
+        (0..pending).for_each(|_| _ = self.findings.merge(next()));
         outcome
     }
 
@@ -212,13 +213,10 @@ impl Survey {
         stream: impl Read + Send + 'static,
         mut report: impl FnMut(Sample),
     ) -> Result<(), ReadError> {
-        let size = |findings: &Findings| findings.columns.all.iter().map(|it| 1 + it.examples.len()).sum::<usize>();
         let mut reader = self.reader(stream, self.name())?;
 
         while let Step::Chunk(chunk) = reader.next(false)? {
-            let before = size(&self.findings);
-            self.findings.merge(self.job(chunk)());
-            if size(&self.findings) != before {
+            if self.findings.merge(self.job(chunk)()) {
                 report(self.declare()?);
             }
         }
@@ -245,7 +243,7 @@ impl Survey {
         Ok(Reader::new(stream, name, &Decoder::new(&self.framing(), &Pushdown::default())?))
     }
 
-    fn has_guessed_encoding(&self) -> bool {
+    pub(super) fn has_guessed_encoding(&self) -> bool {
         self.base.options.encoding.is_some() && self.hints.options.encoding.is_none()
     }
 
@@ -270,7 +268,7 @@ impl Survey {
         Ok(sample)
     }
 
-    fn declare(&self) -> Result<Sample, ReadError> {
+    pub(super) fn declare(&self) -> Result<Sample, ReadError> {
         let fail = |reason: String| ReadError::Content { position: self.name().to_owned(), reason };
         let mut sample = self.base.clone();
         if self.has_guessed_encoding() && self.findings.has_utf8 {
@@ -298,7 +296,28 @@ impl Survey {
             // A stream may get the key later.
             sample.declare(name::identifier(key, &sample.options.fields), key, Field::new(*kind), &[]);
         }
+
+        self.offer_alternatives(&mut sample);
         Ok(sample)
+    }
+
+    fn offer_alternatives(&self, sample: &mut Sample) {
+        if self.has_schema() {
+            for column in sample.options.fields.columns() {
+                let path = sample.heading(&column.name).to_owned();
+                sample.offer_members(&path, column.data_type, json::FLATTENED_DEPTH - 1);
+            }
+        } else if sample.options.format == Some(Format::Json) {
+            for (path, structure) in json::parents(&self.findings.columns) {
+                sample.offer(&path, self.with_options(nested_field(&structure)));
+            }
+        }
+    }
+
+    /// Makes a nested field convert its members if the user has set an option that applies to them.
+    fn with_options(&self, field: Field) -> Field {
+        let options = &self.hints.options;
+        Field { verbatim: field.verbatim && options.timezone.is_none() && options.null_values.is_empty(), ..field }
     }
 
     fn declare_columns(&self, sample: &mut Sample) {
@@ -346,6 +365,7 @@ impl Survey {
 
     fn field(&self, column: &Observed, name: &str, separator: Separator, notes: &mut Vec<String>) -> Field {
         let date_format = self.hints.date_format.as_deref();
-        Choice { column, name, separator, date_format, notes }.field(self.hints.type_of(name, &column.path))
+        let choice = Choice { column, name, separator, date_format, notes };
+        self.with_options(choice.field(self.hints.type_of(name, &column.path)))
     }
 }

@@ -1,9 +1,10 @@
 //! Finds the schema of each message of a source.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use squall::Column;
 use squall_types::lock;
 
 use super::client::Registry;
@@ -94,6 +95,16 @@ impl Schemas {
             codec.check_settled(data).map_err(|cause| RegistryError::setup(format!("schema {id}: {cause}")))?;
         }
         Ok(())
+    }
+
+    /// Returns the fields of a message's type, and adds that type to `seen`. Returns `None` if it is there already, or is
+    /// not Avro or Protobuf.
+    pub fn new_columns(&self, message: &[u8], seen: &mut BTreeSet<String>) -> Option<Vec<Column>> {
+        let Origin::Registry(cache) = &self.0 else { return None };
+        let (id, data) = unframe(message)?;
+        let Schema::Binary(codec) = cache.get(id)? else { return None };
+
+        seen.insert(format!("{id} {}", codec.type_name(data))).then(|| codec.columns(data))
     }
 
     /// Decodes a message whose schema has been loaded. The error is the reason for rejecting it.

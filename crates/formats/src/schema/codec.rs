@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
+use squall_types::Shape;
 
 use super::tree::{Selection, Tree};
 use crate::{parse_text, write_text};
@@ -11,6 +12,8 @@ use crate::{parse_text, write_text};
 pub(super) const MAX_DEPTH: usize = 32;
 /// The memory that one decoded record may take.
 pub(super) const MAX_MEMORY: usize = 64 << 20;
+/// The most records of one schema that get a type.
+const MAX_EXPANDED: usize = 1_024;
 pub(super) const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// The text of a schema and of those that it refers to.
@@ -50,6 +53,14 @@ pub(super) trait Codec: Send + Sync {
         None
     }
 
+    /// Returns the name of the type of framed data, if the schema can have several.
+    fn type_name(&self, _data: &[u8]) -> String {
+        String::new()
+    }
+
+    /// Returns the fields of the type of framed data, or nothing if that is not a record.
+    fn columns(&self, data: &[u8]) -> Vec<Column>;
+
     /// Checks that rows with these columns can be written.
     fn check_columns(&self, columns: &[Column]) -> Result<(), String>;
 
@@ -58,6 +69,30 @@ pub(super) trait Codec: Send + Sync {
     /// Returns the name of an imported file that a registry would need as a reference.
     fn first_import(&self) -> Option<String> {
         None
+    }
+}
+
+/// Bounds the expansion of named records, which can be recursive or exponential.
+#[derive(Default)]
+pub(super) struct Expansion {
+    /// The names of the records around the current field.
+    open: Vec<String>,
+    count: usize,
+}
+
+impl Expansion {
+    /// Returns the type of a record with these `members`, or `json` if it contains itself or is too large.
+    pub fn record(&mut self, name: &str, members: impl FnOnce(&mut Self) -> Vec<Column>) -> DataType {
+        self.count += 1;
+        if self.count > MAX_EXPANDED || self.open.len() >= MAX_DEPTH || self.open.iter().any(|open| open == name) {
+            return DataType::Json;
+        }
+
+        self.open.push(name.to_owned());
+        let members = members(self);
+        self.open.pop();
+
+        DataType::nested(Shape::Record(members)).unwrap_or(DataType::Json)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The types of a build without Avro and Protobuf. They have no values.
 
+use std::collections::BTreeSet;
+
 use squall::{Column, Value};
 
 use super::options::{Location, RegistryError};
@@ -14,6 +16,10 @@ impl Schemas {
     }
 
     pub fn load<'a>(&self, _: impl Iterator<Item = &'a [u8]>, _: bool) -> Result<(), RegistryError> {
+        match *self {}
+    }
+
+    pub fn new_columns(&self, _: &[u8], _: &mut BTreeSet<String>) -> Option<Vec<Column>> {
         match *self {}
     }
 

@@ -40,7 +40,7 @@ fn json_is_flattened_and_typed() {
     let (options, notes) = inferred("sample", sample, 2);
     let expected = "{'format':'json','fields':{'n':{'type':'decimal','leading_zeros':false},\
         'user_screen_name':{'type':'text','path':['user.screenName']},\
-        'at':'timestamp','tags':'json','time_us':{'type':'timestamp','unit':'us'},'id':'text','big':'text'}}";
+        'at':'timestamp','tags':{'type':'list(json)','verbatim':true},'time_us':{'type':'timestamp','unit':'us'},'id':'text','big':'text'}}";
     assert_eq!(options, expected);
     assert!(matches!(&notes[..], [unit, big] if unit.contains("`unit`") && big.contains("`big` is text")));
 }

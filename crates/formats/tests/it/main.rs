@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod audit;
 #[cfg(feature = "avro")]
 mod avro;
 mod changes;
@@ -14,6 +15,7 @@ mod exact;
 mod headers;
 mod infer;
 mod local_time;
+mod nested;
 mod patterns;
 mod pool;
 mod properties;

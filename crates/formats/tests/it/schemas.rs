@@ -487,3 +487,27 @@ fn only_declared_fields_are_decoded_but_all_are_suggested() {
     assert_eq!(decode(&mut decoder, b"").unwrap(), "null");
     assert!(decoder.warnings()[0].contains(r#"did you mean "name"?"#));
 }
+
+#[test]
+fn nested_types_are_written_read_and_inferred_with_a_registry() {
+    let proto = "syntax = 'proto3'; message Order { message Line { double n = 1; Line next = 2; }
+                 repeated Line l = 1; map<string, bytes> m = 2; }";
+    let avro =
+        json!({ "l": "record(n decimal(20, 2), at timestamp, d date[], r record(b bytes))[]", "m": "map(bytes)" });
+    let protobuf = json!({ "l": "record(n float, next json)[]", "m": "map(bytes)" });
+    let record = r#"{"l":[{"n":123456789012345678.25,"at":"2026-01-31T00:00:00.5Z","d":["2026-01-31"],"r":{}}],"m":{"k":"AP8="}}"#;
+
+    for (format, schema, fields) in [(Format::Avro, None, avro), (Format::Protobuf, Some((proto, None)), protobuf)] {
+        let (_server, registry) = registry([]);
+        let (row, text) = row_of(&fields, record);
+        let message = encode(&encoder(format, schema, Some(&registry), &fields).unwrap(), &row).unwrap();
+        assert_eq!(
+            decode(&mut open(json!({ "format": format, "fields": fields }), Some(&registry)), &message),
+            Ok(text)
+        );
+
+        let hints = squall_formats::Hints::default();
+        let sample = squall_formats::infer_messages([message].into_iter(), "t", Some(&registry), &hints).unwrap();
+        assert_eq!(json!(sample.options.fields), fields);
+    }
+}

@@ -48,7 +48,9 @@ impl Watcher {
                 let declared = self.declared.get(heading).copied();
                 // A query that leaves out a field does not select `*`, so it would not show a new one.
                 let matters = if declared.is_some() { !self.unused.contains(heading) } else { self.unused.is_empty() };
-                match compare(heading, declared, field.kind).filter(|_| matters) {
+                // JSON that is kept as it is written loses nothing when its members change.
+                let is_kept = field.verbatim && matches!(declared, Some(FieldType::Json | FieldType::Nested(_)));
+                match compare(heading, declared, field.kind).filter(|_| matters && !is_kept) {
                     Some(difference) => differences.insert(heading.to_owned(), difference),
                     None => differences.remove(heading),
                 };

@@ -8,9 +8,10 @@ use std::time::Duration;
 use squall::{Column, DataType};
 use squall_connectors::{TopicUrl, file};
 use squall_formats::{
-    DecodeOptions, EncodeOptions, Encoder, Field, FieldType, Fields, Format, Hints, ReadError, Sample, Survey,
+    Audit, DecodeOptions, EncodeOptions, Encoder, Field, FieldType, Fields, Format, Hints, ReadError, Sample, Survey,
 };
 use squall_sql::sqlparser::tokenizer::Word;
+use squall_types::eq_ignore_case;
 use tempfile::NamedTempFile;
 
 use super::drift::{Drift, Watcher};
@@ -54,11 +55,15 @@ pub(super) struct Input {
     pub event_time: Option<String>,
     disorder: Duration,
     /// The name of each field in the input.
-    headings: Vec<String>,
+    pub headings: Vec<String>,
+    /// The fields that are declared only if the query needs them.
+    pub alternatives: Fields,
     /// The path as it was written and the hints, if the input has records that inference can still read.
     unread: Option<(String, Hints)>,
-    /// The inference of a pipe, which continues while the query runs.
+    /// The inference of a pipe or of files, which can continue while the query runs.
     survey: Option<Survey>,
+    /// Set if the query runs with the fields of the start of its files.
+    pub audit: Option<Arc<Audit>>,
 }
 
 impl Input {
@@ -74,13 +79,21 @@ impl Input {
             headings: Vec::new(),
             unread: None,
             survey: None,
+            alternatives: Fields::new(),
+            audit: None,
         }
     }
 
     fn sampled(id: String, origin: Origin, sample: Sample) -> Self {
         let headings = sample.options.fields.iter().map(|(name, _)| sample.heading(name).to_owned()).collect();
         let disorder = sample.disorder.map_or(Duration::ZERO, |it| it.max_delay);
-        Self { notes: sample.notes, disorder, headings, ..Self::new(id, origin, sample.options) }
+        Self {
+            notes: sample.notes,
+            disorder,
+            headings,
+            alternatives: sample.alternatives,
+            ..Self::new(id, origin, sample.options)
+        }
     }
 
     /// Infers the fields from the start of a file, a folder, a pattern or a topic.
@@ -89,26 +102,69 @@ impl Input {
     }
 
     fn read(id: String, path: &str, hints: &Hints, proceed: &dyn Fn(u64) -> bool) -> Result<Self, String> {
-        let (sample, origin) = match TopicUrl::matches(path).then(|| TopicUrl::parse(path)).transpose()? {
-            Some(url) if url.is_bounded() => (url.sample(hints, proceed)?, Origin::Topic(url)),
+        let (sample, origin, survey) = match TopicUrl::matches(path).then(|| TopicUrl::parse(path)).transpose()? {
+            Some(url) if url.is_bounded() => (url.sample(hints, proceed)?, Origin::Topic(url), None),
             Some(url) => {
                 let sample = url.sample(hints, &|bytes| bytes < TOPIC_BYTES)?;
                 return Ok(Self { pace: Pace::Live, ..Self::sampled(id, Origin::Topic(url), sample) });
             }
-            None => file::survey(path, hints, proceed).map(|(path, sample)| (sample, Origin::File(path)))?,
+            None => {
+                file::survey(path, hints, proceed).map(|it| (it.sample, Origin::File(it.source), Some(it.survey)))?
+            }
         };
 
         let unread = (!sample.is_complete).then(|| (path.to_owned(), hints.clone()));
-        Ok(Self { unread, ..Self::sampled(id, origin, sample) })
+        Ok(Self { unread, survey: survey.filter(Survey::needs_records), ..Self::sampled(id, origin, sample) })
     }
 
     /// Infers the fields again from all records, and returns `true`, if there are more. If the `used` fields are known,
     /// the values of the others are not examined.
     pub fn read_rest(&mut self, used: Option<&BTreeSet<usize>>, proceed: &dyn Fn(u64) -> bool) -> Result<bool, String> {
         let Some((path, mut hints)) = self.unread.take() else { return Ok(false) };
-        hints.unused = used.map(|used| self.unused_headings(used)).unwrap_or_default();
+        hints.unused = used.map(|used| self.unread_headings(used)).unwrap_or_default();
         *self = Self::read(self.id.clone(), &path, &hints, proceed)?;
         Ok(true)
+    }
+
+    /// Returns `true` if the input can be read twice, and its source can check any records that inference has not seen.
+    pub fn can_audit(&self) -> bool {
+        matches!(self.origin, Origin::File(_)) && (self.unread.is_none() || self.survey.is_some())
+    }
+
+    /// Lets the source check the rest of the input, for a query that has these `words` and reads the `used` fields.
+    pub fn start_audit(&mut self, used: &BTreeSet<usize>, words: &[Word]) -> Result<(), String> {
+        let Some(survey) = self.survey.take().filter(|_| self.unread.is_some()) else { return Ok(()) };
+
+        // A query that leaves out a field does not select `*`, so it reads a new one only by name.
+        let reads_all =
+            self.unused_headings(used).is_empty() || words.iter().any(|it| eq_ignore_case(&it.value, "natural"));
+        let used_headings = used.iter().filter_map(|index| self.headings.get(*index));
+        let names = Vec::from_iter(words.iter().map(|word| &word.value).chain(used_headings).cloned());
+        let matters = move |name: &str, heading: &str| {
+            reads_all || names.iter().any(|it| eq_ignore_case(it, name) || eq_ignore_case(it, heading))
+        };
+
+        self.audit = Some(Audit::new(survey, &self.unread_headings(used), matters).map_err(|error| error.to_string())?);
+        self.notes.retain(|note| note != file::PARTIAL_NOTE);
+        Ok(())
+    }
+
+    /// Ends the audit by reading all records now. Returns `false` if that has failed or `proceed` has stopped it.
+    pub fn conclude_audit(&self, used: &BTreeSet<usize>, proceed: &dyn Fn(u64) -> bool) -> bool {
+        let Some((audit, (path, mut hints))) = self.audit.as_ref().zip(self.unread.clone()) else { return true };
+        hints.unused = self.unread_headings(used);
+
+        let whole = file::survey(&path, &hints, proceed).ok().filter(|whole| whole.sample.is_complete);
+        whole.map(|whole| audit.conclude(whole.survey)).is_some()
+    }
+
+    /// Returns the headings of the fields that are neither used nor inside a used object.
+    fn unread_headings(&self, used: &BTreeSet<usize>) -> BTreeSet<String> {
+        let objects = Vec::from_iter(used.iter().filter_map(|index| Some(format!("{}.", self.headings.get(*index)?))));
+
+        let mut unused = self.unused_headings(used);
+        unused.retain(|heading| !objects.iter().any(|object| heading.starts_with(object)));
+        unused
     }
 
     fn unused_headings(&self, used: &BTreeSet<usize>) -> BTreeSet<String> {
@@ -134,7 +190,7 @@ impl Input {
             let copy =
                 NamedTempFile::with_suffix(extension).and_then(|mut copy| io::copy(&mut pipe, &mut copy).map(|_| copy));
             let copy = copy.map_err(|error| format!("cannot copy {name} to a temporary file: {error}"))?;
-            let (_, sample) = file::survey(&copy.path().to_string_lossy(), hints, &|_| true)?;
+            let sample = file::survey(&copy.path().to_string_lossy(), hints, &|_| true)?.sample;
             return Ok(Self::sampled(id, Origin::Spooled(copy), sample));
         }
 
@@ -153,7 +209,7 @@ impl Input {
 
     /// Declares a source for the rows of a lookup table.
     pub fn of_table(id: String, table: Arc<dyn AnyTable>, columns: &[Column]) -> Self {
-        let fields = columns.iter().fold(Fields::new(), |all, it| all.with(&it.name, field_type(it.data_type)));
+        let fields = columns.iter().fold(Fields::new(), |all, it| all.with(&it.name, FieldType::of(it.data_type)));
         Self::new(id, Origin::Table(table), DecodeOptions::new(Format::Json, fields))
     }
 
@@ -173,7 +229,7 @@ impl Input {
             .iter()
             .flatten()
             .chain(version_times)
-            .find_map(|name| all().find(|time| time.eq_ignore_ascii_case(name)));
+            .find_map(|name| all().find(|time| eq_ignore_case(time, name)));
         // Such as `GROUP BY tumble(INTERVAL '1' HOUR)`, in which the only names are keywords.
         let names_nothing = |names: &Vec<String>| names.first().is_none_or(|first| first == "interval");
         let takes_first = windows.iter().any(names_nothing) || (!version_times.is_empty() && times().count() == 1);
@@ -217,15 +273,12 @@ impl Input {
 
     /// Renames the fields that `words` spell as the input does, such as `"Margin %"`. Returns `false` if there are none.
     pub fn use_spellings(&mut self, words: &[Word]) -> bool {
-        let is_ascii_match = |word: &Word, name: &str| {
-            word.value == name || (word.quote_style.is_none() && word.value.eq_ignore_ascii_case(name))
-        };
         let mut fields =
             Vec::from_iter(self.options.fields.iter().map(|(name, field)| (name.to_owned(), field.clone())));
         let mut is_changed = false;
 
         for word in words.iter().filter(|it| it.value.len() <= MAX_NAME_BYTES && !it.value.contains(char::is_control)) {
-            if fields.iter().any(|(name, _)| is_ascii_match(word, name)) {
+            if fields.iter().any(|(name, _)| refers_to(word, name)) {
                 continue;
             }
             let lower = word.value.to_lowercase();
@@ -236,7 +289,7 @@ impl Input {
 
             let heading = &self.headings[index];
             let (name, field) = &mut fields[index];
-            name.clone_from(if is_ascii_match(word, heading) { heading } else { &word.value });
+            name.clone_from(if refers_to(word, heading) { heading } else { &word.value });
             if field.folder.is_none() {
                 field.path = vec![heading.clone()];
             }
@@ -290,19 +343,7 @@ pub(crate) fn topic_options(url: &TopicUrl) -> Result<String, String> {
     Ok(format!("type = \"kafka\"{}", String::from_iter(lines)))
 }
 
-fn field_type(data_type: DataType) -> FieldType {
-    match data_type {
-        DataType::Bool => FieldType::Bool,
-        DataType::Int => FieldType::Int,
-        DataType::Float => FieldType::Float,
-        DataType::Text => FieldType::Text,
-        DataType::Bytes => FieldType::Bytes,
-        DataType::Timestamp => FieldType::Timestamp,
-        DataType::Date => FieldType::Date,
-        DataType::Numeric => FieldType::Numeric,
-        DataType::Decimal { precision, scale } => FieldType::Decimal { precision, scale },
-        DataType::TextList => FieldType::TextList,
-        DataType::List(item) => FieldType::List(item),
-        _ => FieldType::Json,
-    }
+/// Returns `true` if a word can refer to `name`. Without quotes, case does not matter.
+pub(super) fn refers_to(word: &Word, name: &str) -> bool {
+    word.value == name || (word.quote_style.is_none() && eq_ignore_case(&word.value, name))
 }

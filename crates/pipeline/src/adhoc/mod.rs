@@ -8,6 +8,7 @@ mod chart;
 mod copy;
 mod drift;
 mod input;
+mod nested;
 mod pipe;
 mod query;
 mod read_call;

@@ -6,7 +6,9 @@ use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
 use squall::{Code, Column, DataType, TopologyBuilder};
+use squall_connectors::file::FileSourceOptions;
 use squall_connectors::stdio::StdinOptions;
+use squall_formats::Audit;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
 use squall_sql::physical::SortOrder;
@@ -57,6 +59,13 @@ pub(super) fn invalid(
 pub(super) fn mistaken(sql: &str, mistake: &Mistake) -> InvalidFile {
     let (message, help) = mistake.message.rsplit_once("; ").unwrap_or((&mistake.message, ""));
     invalid(sql, codes::INVALID_SQL, mistake.span.as_ref(), message, help)
+}
+
+/// The time at which the records after the sample of a file are examined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Inference {
+    First,
+    DuringRun,
 }
 
 /// Everything that a query reads.
@@ -122,6 +131,7 @@ impl AdHocQuery {
     pub(super) fn new(
         statement: Statement,
         mut sources: Sources,
+        inference: Inference,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Self, InvalidFile> {
         let ids = ["result", "out", "chart"].map(|name| sources.free_name(name));
@@ -142,12 +152,16 @@ impl AdHocQuery {
         };
 
         // The first plan tells which fields matter. If it fails, the rest of the input may still make the query valid.
-        let first = query.plan_with_any_spelling();
-        let planned = if query.read_rest(first.is_ok(), is_stopped)? { query.plan_with_any_spelling() } else { first };
-        match planned {
-            Ok(()) => Ok(query),
-            Err(error) => Err(query.with_notes(&error)),
+        let mut planned = query.plan_with_any_spelling();
+        if planned.is_ok() && inference == Inference::DuringRun && query.can_audit() {
+            query.start_audits()?;
+        } else if query.read_rest(planned.is_ok(), is_stopped)? {
+            planned = query.plan_with_any_spelling();
         }
+
+        planned.or_else(|error| query.plan_untyped(error)).map_err(|error| query.with_notes(&error))?;
+        query.sources.inputs.iter_mut().for_each(|input| input.note_subscripts(&query.statement.subscripted));
+        Ok(query)
     }
 
     /// Infers the fields from all records. Returns `false` if that has been done.
@@ -163,14 +177,59 @@ impl AdHocQuery {
         Ok(has_read)
     }
 
-    /// Plans with the simplified names of the fields, or else with the names that the input gives them.
-    fn plan_with_any_spelling(&mut self) -> Result<(), InvalidFile> {
-        let Err(error) = self.plan() else { return Ok(()) };
-        let mut is_renamed = false;
-        for input in &mut self.sources.inputs {
-            is_renamed |= input.use_spellings(&self.statement.words);
+    /// Returns `true` if the run reads all its input, and can be repeated without side effects.
+    fn can_audit(&self) -> bool {
+        self.sources.base.is_none()
+            && self.statement.limit.is_none()
+            && self.sources.inputs.iter().all(Input::can_audit)
+    }
+
+    fn start_audits(&mut self) -> Result<(), InvalidFile> {
+        for (input, used) in self.sources.inputs.iter_mut().zip(&self.used) {
+            // An object whose members are read as fields matters only through them.
+            let started = input.start_audit(used, &self.statement.last_words);
+            started.map_err(|cause| invalid(&self.statement.sql, codes::UNUSABLE_SAMPLE, None, cause, ""))?;
         }
-        if is_renamed { self.plan() } else { Err(error) }
+        Ok(())
+    }
+
+    /// Plans with the inferred fields, or else with the other names and types that the inputs offer for them.
+    fn plan_with_any_spelling(&mut self) -> Result<(), InvalidFile> {
+        const ADAPTATIONS: [fn(&mut Input, &Statement) -> bool; 3] = [
+            |input, statement| input.use_spellings(&statement.words),
+            |input, statement| input.use_alternatives(&statement.last_words),
+            |input, statement| input.use_alternatives(&statement.words),
+        ];
+        self.sources.inputs.iter_mut().for_each(|input| input.use_ambiguous_objects(&self.statement.words));
+
+        let mut planned = self.plan();
+        for adapt in ADAPTATIONS {
+            if planned.is_err() && self.adapt_inputs(adapt) {
+                planned = self.plan();
+            }
+        }
+        planned
+    }
+
+    /// Plans a query that treats nested fields as plain JSON. A query that names members keeps its error.
+    fn plan_untyped(&mut self, error: InvalidFile) -> Result<(), InvalidFile> {
+        let is_misspelt = error.problems().iter().any(|it| it.message.starts_with(squall_sql::UNKNOWN_MEMBER));
+        let is_member = |word| self.sources.inputs.iter().any(|input| input.has_member(word));
+        let names_member = is_misspelt || self.statement.dotted.iter().any(is_member);
+        if names_member || !self.adapt_inputs(|input, _| input.forget_nested_types()) {
+            return Err(error);
+        }
+
+        self.plan().or(Err(error))
+    }
+
+    /// Returns `true` if `adapt` changes any input.
+    fn adapt_inputs(&mut self, adapt: fn(&mut Input, &Statement) -> bool) -> bool {
+        let mut is_changed = false;
+        for input in &mut self.sources.inputs {
+            is_changed |= adapt(input, &self.statement);
+        }
+        is_changed
     }
 
     /// Adds the reasons for which fields of the query are text, because they may explain an error about types.
@@ -213,7 +272,9 @@ impl AdHocQuery {
     fn add_json_keys(&mut self, columns: &[Column]) {
         self.column_names = columns.iter().map(|column| identifier(&column.name)).collect();
 
-        for (column, _) in self.order.iter_mut().filter(|(column, _)| columns[*column].data_type == DataType::Json) {
+        for (column, _) in
+            self.order.iter_mut().filter(|(column, _)| columns[*column].data_type.base() == DataType::Json)
+        {
             self.json_keys.push(*column);
             *column = columns.len() + self.json_keys.len() - 1;
         }
@@ -228,7 +289,9 @@ impl AdHocQuery {
                 KeyName::Position(_) => return Err(fail("this position is not in the select list", "")),
                 KeyName::Name(name) => {
                     let exact = columns.iter().position(|column| column.name == *name);
-                    exact.or_else(|| columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)))
+                    let ascii =
+                        exact.or_else(|| columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)));
+                    ascii.or_else(|| columns.iter().position(|column| squall_types::eq_ignore_case(&column.name, name)))
                 }
                 KeyName::Expression => None,
             };
@@ -333,9 +396,31 @@ impl AdHocQuery {
         self.sources.inputs.iter().flat_map(|input| &input.notes).chain(&self.warnings).map(String::as_str)
     }
 
-    /// Returns the ways in which the records that pipes have delivered so far differ from their samples.
+    /// Returns the ways in which the records that have been read so far differ from their samples.
     pub fn late_notes(&self) -> Vec<String> {
-        self.drift.notes()
+        self.drift.notes().into_iter().chain(self.audits().flat_map(Audit::new_notes)).collect()
+    }
+
+    fn audits(&self) -> impl Iterator<Item = &Audit> {
+        self.sources.inputs.iter().filter_map(|input| input.audit.as_deref())
+    }
+
+    /// Returns `true` if the results are valid only once the run has finished without being
+    /// [contradicted](Self::is_contradicted), or the fields have been [confirmed](Self::confirm).
+    pub fn is_provisional(&self) -> bool {
+        self.audits().next().is_some()
+    }
+
+    /// Returns `true` if the run has read a record that may need other fields. Its results must then be discarded, and
+    /// the query prepared again from all records.
+    pub fn is_contradicted(&self) -> bool {
+        self.audits().any(Audit::has_failed)
+    }
+
+    /// Examines all records now. If this returns `true`, the run cannot be contradicted any more.
+    pub fn confirm(&self, is_stopped: &dyn Fn() -> bool) -> bool {
+        let mut inputs = self.sources.inputs.iter().zip(&self.used);
+        inputs.all(|(input, used)| input.conclude_audit(used, &|_| !is_stopped())) && !self.is_contradicted()
     }
 
     /// Returns `true` if one of the [`late_notes`](Self::late_notes) can make the result wrong without a rejected row.
@@ -422,9 +507,24 @@ impl AdHocQuery {
                 }
             }
         }
+        self.connect_audits(&mut pipeline);
         let connected = self.connect_pipes(&mut pipeline, &mut results);
         connected.map_err(|cause| self.error(codes::UNUSABLE_SAMPLE, cause, ""))?;
         Ok((pipeline.local(cores, false)?, outline, results))
+    }
+
+    /// Makes each `file` source report to the audit of its input.
+    fn connect_audits(&self, pipeline: &mut Pipeline) {
+        for component in &mut pipeline.components {
+            let input = self.sources.inputs.iter().find(|input| input.id == component.id);
+            if let Some(Input { origin: Origin::File(path), options, audit: Some(audit), .. }) = input
+                && let Kind::Source { connector, .. } = &mut component.kind
+            {
+                let mut source = FileSourceOptions::new(path, options.clone());
+                source.audit = Some(audit.clone());
+                *connector = erase_source(source);
+            }
+        }
     }
 
     /// Makes each `stdin` source read its own pipe.

@@ -1,5 +1,6 @@
 //! Parses a call such as `read_csv('a.txt', delimiter => ';', types => {'zip': 'text'})`.
 
+use squall::DataType;
 use squall_formats::{FieldType, Format, Hints};
 use squall_sql::sqlparser::tokenizer::Token;
 
@@ -53,9 +54,8 @@ impl Parser<'_> {
         self.items(&Token::RBrace, |this| {
             let name = this.text()?;
             this.expect(&Token::Colon)?;
-            let help = "use bool, int, float, decimal, decimal(P, S), text, bytes, date, timestamp, json, or a list such as int[]";
-            let kind = field_type(&this.text()?).ok_or_else(|| this.mistake(format!("unknown type; {help}")))?;
-            Ok((name, kind))
+            let data_type = this.text()?.parse::<DataType>().map_err(|error| this.mistake(error.to_string()))?;
+            Ok((name, FieldType::of(data_type)))
         })
     }
 
@@ -118,19 +118,4 @@ impl Parser<'_> {
         }
         Ok(())
     }
-}
-
-/// Parses the name of a type in a pipeline file or in SQL.
-fn field_type(name: &str) -> Option<FieldType> {
-    let name = name.trim().to_lowercase().replace("numeric", "decimal");
-    let name = match name.as_str() {
-        "varchar" | "string" => "text",
-        "integer" | "bigint" | "smallint" => "int",
-        "double" | "double precision" | "real" => "float",
-        "boolean" => "bool",
-        "timestamptz" => "timestamp",
-        "jsonb" => "json",
-        name => name,
-    };
-    serde_json::from_value(name.into()).ok()
 }

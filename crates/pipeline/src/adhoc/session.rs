@@ -15,7 +15,7 @@ use squall_types::lock;
 use super::base::Base;
 use super::input::Input;
 use super::pipe::{Pace, Sampled};
-use super::query::{AdHocQuery, Sources, invalid, mistaken};
+use super::query::{AdHocQuery, Inference, Sources, invalid, mistaken};
 use super::rewrite::{Edits, Rewritten};
 use super::statement::{Mention, Statement, identifier};
 use super::views::Views;
@@ -240,6 +240,24 @@ impl Session {
     /// # Errors
     /// Fails as `prepare` does. If the query reads views, the places refer to the text that includes them.
     pub fn prepare_until(&self, sql: &str, is_stopped: &dyn Fn() -> bool) -> Result<AdHocQuery, InvalidFile> {
+        self.prepare_with(sql, Inference::First, is_stopped)
+    }
+
+    /// Like [`prepare_until`](Self::prepare_until), but infers the fields of files from their start if the run can check
+    /// the rest. The caller must then treat the result as [provisional](AdHocQuery::is_provisional).
+    ///
+    /// # Errors
+    /// Fails as `prepare_until` does.
+    pub fn prepare_provisionally(&self, sql: &str, is_stopped: &dyn Fn() -> bool) -> Result<AdHocQuery, InvalidFile> {
+        self.prepare_with(sql, Inference::DuringRun, is_stopped)
+    }
+
+    fn prepare_with(
+        &self,
+        sql: &str,
+        inference: Inference,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<AdHocQuery, InvalidFile> {
         let expanded = lock(&self.views).expand(sql, MAX_QUERY_BYTES);
         let Some(sql) = expanded.as_deref() else {
             let message = format!("the query is longer than {} KiB", MAX_QUERY_BYTES >> 10);
@@ -269,7 +287,7 @@ impl Session {
         resolver.sources.base.clone_from(&self.base);
         resolver.resolve()?;
         let sources = resolver.sources;
-        AdHocQuery::new(statement, sources, is_stopped)
+        AdHocQuery::new(statement, sources, inference, is_stopped)
     }
 
     /// Returns the name in the pipeline file that `name` refers to.

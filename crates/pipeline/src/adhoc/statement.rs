@@ -56,6 +56,12 @@ pub(super) struct Statement {
     pub mentions: Vec<Mention>,
     /// The words that may refer to columns.
     pub words: Vec<Word>,
+    /// The words that no dot follows.
+    pub last_words: Vec<Word>,
+    /// The words that follow a dot.
+    pub dotted: Vec<Word>,
+    /// The words that have a subscript, unless a dot follows that.
+    pub subscripted: Vec<Word>,
     /// Whether the query is `SELECT * FROM input LIMIT n`.
     pub is_peek: bool,
     /// The names that `WITH` defines, in lower case.
@@ -191,6 +197,15 @@ impl Statement {
                 && !tokens.is(at.wrapping_sub(1), &["AS"])
             {
                 statement.words.push(word.clone());
+                if *tokens.token(at.wrapping_sub(1)) == Token::Period {
+                    statement.dotted.push(word.clone());
+                }
+                if *tokens.token(at + 1) != Token::Period {
+                    statement.last_words.push(word.clone());
+                }
+                if *tokens.token(at + 1) == Token::LBracket && *tokens.token(at + 4) != Token::Period {
+                    statement.subscripted.push(word.clone());
+                }
             }
             if tokens.is(at + 1, &["AS"]) && *tokens.token(at + 2) == Token::LParen {
                 statement.defined.extend(tokens.name(at).map(|name| name.to_ascii_lowercase()));

@@ -138,11 +138,12 @@ fn positions(
 fn cast(value: String, from: DataType, to: DataType) -> Option<String> {
     let is_number = |it: DataType| it.is_decimal() || matches!(it, DataType::Int | DataType::Float);
     let is_time = |it: DataType| matches!(it, DataType::Date | DataType::Timestamp);
-    let is_list = |it: DataType| it.item().is_some() || it == DataType::Json;
+    let is_list = |it: DataType| it.item().is_some() || it.base() == DataType::Json;
 
     let operand = match (from, to) {
         _ if from == to => return Some(value),
-        (DataType::Text, DataType::Json) => value,
+        (_, DataType::Nested(_)) if is_list(from) || from == DataType::Text => value,
+        (DataType::Nested(_), DataType::Text) | (DataType::Text, DataType::Json) => value,
         (_, DataType::Json) => return Some(format!("to_jsonb({value})")),
         _ if (is_list(from) && is_list(to)) || (is_time(from) && is_time(to)) => value,
         (DataType::Json, _) => format!("{value} #>> '{{}}'"),

@@ -291,7 +291,7 @@ fn completion_offers_the_columns_of_the_named_inputs_and_paths() {
     let folder = Folder::new();
     let session = folder.session(PLANT);
     assert_eq!(session.complete(&folder.expand("SELECT pay FROM '@trips.csv' WHERE"), "pay"), ["payment"]);
-    assert_eq!(session.complete("SELECT * FROM named GROUP BY na", "nam"), ["name", "named"]);
+    assert_eq!(session.complete("SELECT * FROM named GROUP BY na", "nam"), ["name", "named", "named_struct("]);
     assert_eq!(session.complete("", "date_tr"), ["date_trunc("]);
     assert_eq!(session.complete("", "SEL"), ["SELECT"]);
     assert_eq!(session.complete("", &folder.expand("'@tr")), [folder.expand("'@trips.csv'")]);

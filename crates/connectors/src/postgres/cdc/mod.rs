@@ -61,7 +61,7 @@ pub struct PostgresCdcOptions {
 
 /// Returns `true` if a field of this type keeps different values of a column apart.
 fn is_exact(data_type: DataType) -> bool {
-    !matches!(data_type.item().unwrap_or(data_type), DataType::Float | DataType::Json)
+    !matches!(data_type.item().unwrap_or(data_type), DataType::Float | DataType::Json | DataType::Nested(_))
 }
 
 impl PostgresCdcOptions {

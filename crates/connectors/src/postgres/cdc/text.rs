@@ -53,7 +53,7 @@ pub(super) fn lost_values(data_type: DataType) -> Option<&'static str> {
         DataType::Timestamp | DataType::Date => Some("infinity or years outside 1 to 9999"),
         DataType::Decimal { .. } => Some("NaN"),
         DataType::Numeric => Some("NaN, infinity, trailing zeros or over 38 digits"),
-        DataType::Json => Some("JSON's null or the exact form of numbers"),
+        DataType::Json | DataType::Nested(_) => Some("JSON's null or the exact form of numbers"),
         _ => data_type.item().map(|_| "several dimensions or a lower bound"),
     }
 }
@@ -102,7 +102,7 @@ fn short_int(text: &[u8]) -> Option<i64> {
 fn parse_other(text: &str, data_type: DataType) -> Result<Value, String> {
     match (data_type, data_type.item()) {
         (_, Some(item)) => list(text, item),
-        (DataType::Json, _) => squall_formats::parse_json(text, data_type),
+        (DataType::Json | DataType::Nested(_), _) => squall_formats::parse_json(text, data_type),
         (DataType::Bytes, _) => bytes(text).ok_or_else(|| "the value is not in hex format".to_owned()),
         (DataType::Timestamp | DataType::Date, _) if text.ends_with("infinity") || text.ends_with(" BC") => {
             Err(format!("{text} is outside the years 1 to 9999; declare the field as text"))

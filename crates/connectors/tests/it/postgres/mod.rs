@@ -24,6 +24,7 @@ fn sink_and_tables() {
     let server = Postgres::start();
     run_cases!(&server;
         sink::every_type_arrives_unchanged,
+        sink::records_and_maps_are_written_as_jsonb,
         sink::a_timestamp_is_stored_exactly_or_rejected,
         sink::names_and_values_are_never_read_as_sql,
         sink::the_last_row_of_a_key_wins,

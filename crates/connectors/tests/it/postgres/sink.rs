@@ -285,3 +285,12 @@ pub fn nested_arrays_and_the_last_day_arrive_unchanged(server: &Postgres) {
         assert!(reasons(&job)[0].contains("malformed array"), "{:?}", reasons(&job));
     }
 }
+
+pub fn records_and_maps_are_written_as_jsonb(server: &Postgres) {
+    server.psql("CREATE TABLE documents (l jsonb, m jsonb)");
+    let fields = json!({ "l": "record(d date, p decimal(4, 2))[]", "m": "map(int)" });
+    let rows = [json!({ "l": [{ "d": "2026-01-31", "p": 1.5 }], "m": { "k": "1" } })];
+    writer(server, "documents", fields, json!({}), &rows).run().unwrap();
+
+    assert_eq!(server.psql("SELECT l || m FROM documents"), r#"[{"d": "2026-01-31", "p": 1.50}, {"k": 1}]"#);
+}

@@ -193,3 +193,34 @@ fn a_trickle_of_rows_does_not_become_a_file_for_each() {
     let found = duckdb(&job.path("out"), "SELECT count(*), count(DISTINCT filename) < 15 FROM '*.parquet'");
     assert_eq!(found, "60|true");
 }
+
+#[test]
+fn records_and_maps_keep_their_types() {
+    let fields =
+        json!({ "l": "record(m map(date[]), p decimal(4, 2))[]", "r": "record(b bytes, j json, o record(n int))" });
+    let rows = r#"{"l":[{"m":{"a":["2026-01-31",null],"b":[],"c":null},"p":1.50},null,{"m":{},"p":null}],"r":null}
+{"l":[],"r":{"b":"AP8=","j":{"a":"x"},"o":{"n":7}}}
+{"l":null,"r":{"b":null,"j":"text","o":null}}
+"#;
+    let mut writer = Job::writing(fields.clone(), json!({ "type": "file", "path": "out/", "format": "parquet" }));
+    writer.feed(rows);
+    writer.run().unwrap();
+
+    let query = |sql| duckdb(&writer.path("out"), sql);
+    assert_eq!(
+        query("SELECT string_agg(column_type, ' ') FROM (DESCRIBE '*.parquet')"),
+        "STRUCT(m MAP(VARCHAR, DATE[]), p DECIMAL(4,2))[] STRUCT(b BLOB, j JSON, o STRUCT(n BIGINT))"
+    );
+    assert_eq!(
+        query("SELECT l::text, r.o.n FROM '*.parquet'"),
+        "[{'m': {a=[2026-01-31, NULL], b=[], c=NULL}, 'p': 1.50}, NULL, {'m': {}, 'p': NULL}]|NULL\n[]|7\nNULL|NULL"
+    );
+
+    let member = json!({ "n": { "type": "int", "path": "r.o.n" } });
+    for (fields, expected) in [(fields, rows), (member, "{\"n\":null}\n{\"n\":7}\n{\"n\":null}\n")] {
+        let mut reader = reading(fields);
+        reader.spec.source["path"] = json!(writer.path("out/*.parquet"));
+        reader.run().unwrap();
+        assert_eq!(std::fs::read_to_string(reader.path("out.json")).unwrap(), expected);
+    }
+}

@@ -5,11 +5,9 @@
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
-use apache_avro::Schema;
-use squall::DataType;
+use squall::Column;
 
 use super::datum::AvroSchema;
-use crate::FieldType;
 use crate::schema::codec::{Definition, MAX_MEMORY};
 use crate::schema::tree::Selection;
 
@@ -140,9 +138,8 @@ impl<R: Read> Container<R> {
     }
 
     /// Returns the name and the type of each field, or nothing if the file does not hold records.
-    pub fn columns(&self) -> Vec<(String, FieldType)> {
-        let Schema::Record(record) = &self.schema.root else { return Vec::new() };
-        record.fields.iter().map(|field| (field.name.clone(), field_type(&field.schema))).collect()
+    pub fn columns(&self) -> Vec<Column> {
+        super::types::columns(&self.schema)
     }
 
     fn read_block(&mut self) -> io::Result<()> {
@@ -186,38 +183,5 @@ impl<R: Read> Read for Container<R> {
             }
         }
         self.output.read(buffer)
-    }
-}
-
-/// Returns the type that holds every value of a schema.
-fn field_type(schema: &Schema) -> FieldType {
-    match schema {
-        Schema::Boolean => FieldType::Bool,
-        Schema::Int | Schema::Long => FieldType::Int,
-        Schema::Float | Schema::Double => FieldType::Float,
-        Schema::Bytes | Schema::Fixed(_) => FieldType::Bytes,
-        Schema::Date => FieldType::Date,
-        Schema::TimestampMillis
-        | Schema::TimestampMicros
-        | Schema::TimestampNanos
-        | Schema::LocalTimestampMillis
-        | Schema::LocalTimestampMicros
-        | Schema::LocalTimestampNanos => FieldType::Timestamp,
-        Schema::Decimal(decimal) => match (u8::try_from(decimal.precision.get()), u8::try_from(decimal.scale)) {
-            (Ok(precision), Ok(scale)) if DataType::decimal(precision, scale).is_some() => {
-                FieldType::Decimal { precision, scale }
-            }
-            _ => FieldType::Text,
-        },
-        Schema::Array(array) => Some(field_type(&array.items))
-            .filter(|it| *it != FieldType::Json)
-            .and_then(FieldType::list)
-            .unwrap_or(FieldType::Json),
-        Schema::Union(union) => match union.variants() {
-            [only] | [Schema::Null, only] | [only, Schema::Null] => field_type(only),
-            _ => FieldType::Json,
-        },
-        Schema::Record(_) | Schema::Map(_) | Schema::Ref { .. } | Schema::Duration(_) => FieldType::Json,
-        _ => FieldType::Text,
     }
 }

@@ -3,6 +3,7 @@
 pub(super) mod container;
 mod datum;
 mod tolerance;
+mod types;
 mod write;
 
 use std::sync::Arc;
@@ -26,6 +27,10 @@ impl Codec for AvroSchema {
     fn read(&self, mut data: &[u8], _: bool, selection: &Selection) -> Result<Tree, String> {
         let tree = self.reader()?.next(&mut data, selection)?;
         if data.is_empty() { tree } else { Err(format!("{} bytes follow the record", data.len())) }
+    }
+
+    fn columns(&self, _: &[u8]) -> Vec<Column> {
+        types::columns(self)
     }
 
     fn check_columns(&self, columns: &[Column]) -> Result<(), String> {

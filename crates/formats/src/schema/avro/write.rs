@@ -1,11 +1,12 @@
 //! Writes rows as Avro records.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, Name, RecordSchema, UuidSchema};
 use serde_json::{Value as Json, json};
 use squall::{Column, DataType, Value};
+use squall_types::Shape;
 
 use super::datum::AvroSchema;
 use crate::schema::codec::{Definition, Typed, check_names, twos_complement};
@@ -15,32 +16,50 @@ const MAX_FAILED_BRANCHES: usize = 1 << 20;
 
 /// Returns a schema with an optional field for each column. Adding or removing a column is then a compatible change.
 pub(in crate::schema) fn derive(columns: &[Column]) -> Result<Definition, String> {
-    fn optional(data_type: DataType) -> Json {
-        let kind = match (data_type, data_type.item()) {
-            (_, Some(item)) => json!({ "type": "array", "items": optional(item) }),
-            (DataType::Bool, _) => json!("boolean"),
-            (DataType::Int, _) => json!("long"),
-            (DataType::Float, _) => json!("double"),
-            (DataType::Bytes, _) => json!("bytes"),
-            (DataType::Timestamp, _) => json!({ "type": "long", "logicalType": "timestamp-micros" }),
-            (DataType::Date, _) => json!({ "type": "int", "logicalType": "date" }),
-            (DataType::Decimal { precision, scale }, _) => {
-                json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale })
-            }
-            _ => json!("string"),
-        };
-        json!(["null", kind])
-    }
+    let schema = derive_record("Row", columns, &mut BTreeSet::new())?;
+    Ok(Definition { kind: "AVRO".to_owned(), schema: schema.to_string(), references: Vec::new() })
+}
+
+/// A record is named after its path, so that other columns do not affect its name. `taken` has the names in use.
+fn derive_record(path: &str, columns: &[Column], taken: &mut BTreeSet<String>) -> Result<Json, String> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     if let Some(Column { name, .. }) = columns.iter().find(|column| !is_name(&column.name)) {
         return Err(format!("`{name}` is not an Avro name; rename the column with letters, digits and `_`"));
     }
-    let field = |column: &Column| json!({ "name": column.name, "type": optional(column.data_type), "default": null });
-    let fields = Vec::from_iter(columns.iter().map(field));
-    let schema = json!({ "type": "record", "name": "Row", "namespace": "squall", "fields": fields }).to_string();
-    Ok(Definition { kind: "AVRO".to_owned(), schema, references: Vec::new() })
+
+    let mut name = path.to_owned();
+    while !taken.insert(name.clone()) {
+        name.push('_');
+    }
+
+    let mut fields = Vec::new();
+    for column in columns {
+        let kind = derive_optional(&format!("{name}_{}", column.name), column.data_type, taken)?;
+        fields.push(json!({ "name": column.name, "type": kind, "default": null }));
+    }
+    Ok(json!({ "type": "record", "name": name, "namespace": "squall", "fields": fields }))
+}
+
+fn derive_optional(path: &str, data_type: DataType, taken: &mut BTreeSet<String>) -> Result<Json, String> {
+    let kind = match (data_type, data_type.any_item(), data_type.shape()) {
+        (_, Some(item), _) => json!({ "type": "array", "items": derive_optional(path, item, taken)? }),
+        (.., Some(Shape::Map(value))) => json!({ "type": "map", "values": derive_optional(path, *value, taken)? }),
+        (.., Some(Shape::Record(members))) => derive_record(path, members, taken)?,
+        (DataType::Bool, ..) => json!("boolean"),
+        (DataType::Int, ..) => json!("long"),
+        (DataType::Float, ..) => json!("double"),
+        (DataType::Bytes, ..) => json!("bytes"),
+        (DataType::Timestamp, ..) => json!({ "type": "long", "logicalType": "timestamp-micros" }),
+        (DataType::Date, ..) => json!({ "type": "int", "logicalType": "date" }),
+        (DataType::Decimal { precision, scale }, ..) => {
+            json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale })
+        }
+        _ => json!("string"),
+    };
+
+    Ok(json!(["null", kind]))
 }
 
 fn record_of(schema: &AvroSchema) -> Result<&RecordSchema, String> {

@@ -5,6 +5,7 @@ mod compile;
 mod indexes;
 mod options;
 mod read;
+mod types;
 mod write;
 
 use protox::prost::Message as _;
@@ -80,6 +81,14 @@ impl Codec for ProtoSchema {
 
     fn check_settled(&self, data: &[u8]) -> Result<(), String> {
         self.indexes.check_settled(data)
+    }
+
+    fn type_name(&self, mut data: &[u8]) -> String {
+        self.indexes.select(&mut data).map(|message| message.full_name().to_owned()).unwrap_or_default()
+    }
+
+    fn columns(&self, mut data: &[u8]) -> Vec<Column> {
+        self.indexes.select(&mut data).map(|message| types::columns(&message)).unwrap_or_default()
     }
 
     fn check_columns(&self, columns: &[Column]) -> Result<(), String> {

@@ -50,7 +50,7 @@ impl Word {
 
     /// Compares without case.
     pub fn is(&self, text: &str) -> bool {
-        self.text.eq_ignore_ascii_case(text)
+        squall_types::eq_ignore_case(&self.text, text)
     }
 }
 

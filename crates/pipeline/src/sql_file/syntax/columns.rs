@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use squall::DataType;
 use squall_sql::Environment;
+use squall_types::{NestedType, Shape, TypeError};
 
 use super::ast::{Column, ColumnKind, Table, Type, Watermark, Word};
 use super::cursor::{Cursor, starts_with};
 use crate::sql_file::text::Sql;
 
 /// The deepest nesting of `ARRAY`, `MAP` and `ROW`.
-const MAX_DEPTH: usize = 32;
+const MAX_DEPTH: usize = NestedType::MAX_DEPTH;
 /// The expressions that return a row's arrival time.
 const CLOCKS: [&str; 5] = ["proctime()", "now()", "localtimestamp", "current_timestamp", "current_row_timestamp()"];
 
@@ -87,6 +88,8 @@ impl Cursor<'_> {
                 && self.accept("METADATA")
             {
                 let key = if self.accept("FROM") { self.string()? } else { column.name.clone() };
+                // Flink declares headers as a map of bytes, but they are read and written as text.
+                let declared = if declared.data_type.shape().is_some() { DataType::Json.into() } else { declared };
                 column.kind = ColumnKind::Metadata { declared, key, is_virtual: self.accept("VIRTUAL") };
             } else if let ColumnKind::Physical(declared) = column.kind
                 && self.accept_any(&["AS", "GENERATED ALWAYS AS"])
@@ -139,41 +142,51 @@ impl Cursor<'_> {
             return self.refuse(&self.span(), message, "declare the column as JSON");
         }
 
-        let list_of = |item: Type| Type::from(DataType::list_of(item.data_type).unwrap_or(DataType::Json));
         let mut declared = if self.accept("ARRAY <") {
-            let item = self.data_type(depth + 1)?;
-            self.accept_any(&["NOT NULL", "NULL"]);
+            let item = self.part(depth)?;
             self.expect(">")?;
-            list_of(item)
+            self.checked(DataType::any_list_of(item))?
         } else if self.accept_any(&["ROW", "STRUCT"]) {
-            self.members(true, depth)?
+            let members = self.parts(|this| Some(squall::Column::new(this.name()?.text, this.part(depth)?)))?;
+            self.checked(DataType::nested(Shape::Record(members)))?
         } else if self.accept_any(&["MAP", "MULTISET"]) {
-            self.members(false, depth)?
+            // Keys are text in every format. A multiset maps each value to its count.
+            let value = self.parts(|this| this.part(depth))?.get(1).copied().unwrap_or(DataType::Int);
+            self.checked(DataType::nested(Shape::Map(value)))?
         } else {
             self.scalar_type()?
         };
 
         while self.accept_any(&["[ ]", "ARRAY"]) {
-            declared = list_of(declared);
+            declared = self.checked(DataType::any_list_of(declared.data_type))?;
         }
         Some(declared)
     }
 
-    /// Reads the members of a record or a map, which is held as JSON.
-    fn members(&mut self, have_names: bool, depth: usize) -> Option<Type> {
-        let close = if self.accept("(") { ")" } else { self.expect("<").map(|()| ">")? };
-        loop {
-            if have_names {
-                self.name()?;
-            }
-            self.data_type(depth + 1)?;
-            self.accept_any(&["NOT NULL", "NULL"]);
-            self.skip_comment_clause()?;
-
-            if !self.accept(",") {
-                return self.expect(close).map(|()| DataType::Json.into());
-            }
+    fn checked(&mut self, nested: Result<DataType, TypeError>) -> Option<Type> {
+        match nested {
+            Ok(data_type) => Some(data_type.into()),
+            Err(error) => self.refuse(&self.span(), "invalid type", &error.to_string()),
         }
+    }
+
+    /// Reads the type of an item or a member.
+    fn part(&mut self, depth: usize) -> Option<DataType> {
+        let declared = self.data_type(depth + 1)?;
+        self.accept_any(&["NOT NULL", "NULL"]);
+        self.skip_comment_clause()?;
+        Some(declared.data_type)
+    }
+
+    /// Reads a list between parentheses or angle brackets.
+    fn parts<T>(&mut self, read: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let close = if self.accept("(") { ")" } else { self.expect("<").map(|()| ">")? };
+
+        let mut parts = vec![read(self)?];
+        while self.accept(",") {
+            parts.push(read(self)?);
+        }
+        self.expect(close).map(|()| parts)
     }
 
     fn scalar_type(&mut self) -> Option<Type> {

@@ -53,8 +53,7 @@ impl Executor<'_> {
     /// Runs a query, and writes its result to `target` or to stdout. Returns `false` if it was stopped, or the reader of
     /// the output has gone.
     pub fn execute(&self, sql: &str, target: Option<Target>) -> Result<bool, CliError> {
-        let mut query = self.prepare(sql)?;
-        let Run { outline, outcome, results, mut printer } = self.run(&mut query, target)?;
+        let (query, Run { outline, outcome, results, mut printer }) = self.run_with_final_fields(sql, target)?;
         for note in query.notes().map(str::to_owned).chain(query.late_notes()) {
             write_stderr(&match self.output {
                 Output::Json => format!("{}\n", serde_json::json!({ "warning": note })),
@@ -95,6 +94,28 @@ impl Executor<'_> {
         Err(PipelineError::Incomplete(cause.to_owned()).into())
     }
 
+    /// Runs a query with the fields of the start of its files, and again if the rest contradicts them.
+    fn run_with_final_fields(&self, sql: &str, target: Option<Target>) -> Result<(AdHocQuery, Run), CliError> {
+        // The dashboard would show the rows of a run that is discarded.
+        let mut query = match self.ui {
+            Some(_) => self.prepare(sql)?,
+            None => self.infer(|is_stopped| self.session.prepare_provisionally(sql, is_stopped))?,
+        };
+
+        let mut run = self.run(&mut query, target)?;
+        if !query.is_contradicted() && !run.printer.is_full() {
+            run.printer.release();
+            return Ok((query, run));
+        }
+
+        let target = run.printer.take_target();
+        drop(run);
+
+        let mut query = self.prepare(sql)?;
+        let run = self.run(&mut query, target)?;
+        Ok((query, run))
+    }
+
     fn run(&self, query: &mut AdHocQuery, target: Option<Target>) -> Result<Run, CliError> {
         let can_redraw = target.is_none() && matches!(self.style, Style::Table { .. }) && io::stdout().is_terminal();
         let wants_changes =
@@ -108,6 +129,9 @@ impl Executor<'_> {
         let mut printer = Printer::new(&results, self.style, query.is_live(), redraws);
         if let Some(target) = target {
             printer.redirect(&results, target)?;
+        }
+        if query.is_provisional() {
+            printer.withhold();
         }
         let progress = match printer.display() {
             Some(display) => Progress::around(display, self.output),
@@ -126,8 +150,21 @@ impl Executor<'_> {
         if progress.is_visible() && !redraws {
             runner = runner.every(REFRESH, |now| progress.update(now));
         }
-        let outcome = results.run(runner, |results| printer.update(results));
+
+        let mut confirmed = Ok(true);
+        let outcome = results.run(runner, |results| {
+            let can_write = printer.update(results);
+            if printer.is_full() {
+                confirmed = self.infer(|is_stopped| Ok(query.confirm(is_stopped)));
+                if matches!(confirmed, Ok(true)) {
+                    printer.release();
+                }
+            }
+            can_write && !printer.is_full() && !query.is_contradicted()
+        });
         progress.finish();
+        confirmed?;
+
         self.ui.into_iter().for_each(|ui| ui.finish(outcome.as_ref().ok()));
         let outcome = outcome.map_err(|error| match error {
             RunError::Interrupted => PipelineError::Incomplete("the query was stopped before it started".to_owned()),

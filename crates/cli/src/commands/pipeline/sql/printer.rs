@@ -22,6 +22,8 @@ use crate::output::{Grouped, write_exact};
 const HELD_ROWS: usize = 20_000;
 /// The longest time for which the first rows are held back.
 const HELD_TIME: Duration = Duration::from_secs(1);
+/// The most output of a provisional result that is kept in memory.
+const MAX_WITHHELD_BYTES: usize = 32 << 20;
 /// The width at which a table on a terminal truncates a value, unless `-o wide` is given.
 const MAX_CELL: usize = 60;
 
@@ -63,6 +65,8 @@ pub(super) struct Printer {
     is_live: bool,
     is_terminal: bool,
     has_printed: bool,
+    /// The output so far, while the result is provisional.
+    withheld: Option<Vec<u8>>,
     /// The result of the last write, which is `false` if the reader has gone.
     written: Result<bool, CliError>,
     /// The table that is redrawn in place.
@@ -107,6 +111,7 @@ impl Printer {
             is_live,
             is_terminal,
             has_printed: false,
+            withheld: None,
             written: Ok(true),
             display,
             since,
@@ -125,6 +130,28 @@ impl Printer {
         self.is_terminal = false;
         self.target = Some(target);
         Ok(())
+    }
+
+    /// Returns the file, so that another run can write it.
+    pub fn take_target(&mut self) -> Option<Target> {
+        self.target.take()
+    }
+
+    /// Writes nothing until [`release`](Self::release).
+    pub fn withhold(&mut self) {
+        self.withheld = Some(Vec::new());
+    }
+
+    /// Returns `true` if no more output can be withheld.
+    pub fn is_full(&self) -> bool {
+        self.withheld.as_ref().is_some_and(|bytes| bytes.len() > MAX_WITHHELD_BYTES)
+    }
+
+    /// Writes the output that has been withheld.
+    pub fn release(&mut self) {
+        if let Some(bytes) = self.withheld.take() {
+            self.write(&bytes);
+        }
     }
 
     /// Prints the rows that have arrived. Returns `false` if no more can be written.
@@ -175,13 +202,19 @@ impl Printer {
             Layout::Encoded(_, bytes) => std::mem::take(bytes),
         };
         self.has_printed = true;
-        if !bytes.is_empty() && matches!(self.written, Ok(true)) {
+        self.write(&bytes);
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        if let Some(withheld) = &mut self.withheld {
+            withheld.extend_from_slice(bytes);
+        } else if !bytes.is_empty() && matches!(self.written, Ok(true)) {
             self.written = match &mut self.target {
                 Some(Target { file, path, .. }) => {
                     let failed = |source| CliError::File { what: "write", path: path.clone(), source };
-                    file.write_all(&bytes).map(|()| true).map_err(failed)
+                    file.write_all(bytes).map(|()| true).map_err(failed)
                 }
-                None => write_exact(&bytes),
+                None => write_exact(bytes),
             };
         }
     }
