@@ -27,7 +27,7 @@ mod source;
 pub(crate) mod staging;
 mod tail;
 
-pub use sample::{sample, sample_fields, survey};
+pub use sample::{PARTIAL_NOTE, Surveyed, sample, sample_fields, survey};
 pub use sink::{FileSinkOptions, IfExists};
 pub use source::FileSourceOptions;
 use squall_formats::FormatError;
