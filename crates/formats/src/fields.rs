@@ -178,6 +178,12 @@ pub struct Field {
     /// rejected. Types other than numbers ignore the option.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leading_zeros: Option<bool>,
+    /// With `true`, a decimal with more places than its type is rounded half away from zero, instead of being rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub round: bool,
+    /// With `true`, a JSON record that lacks the field's key may have it in another ASCII case.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_case: bool,
     /// Text values that mean null in this field, besides the source's `null_values`.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "OneOrMany")]
@@ -197,6 +203,8 @@ impl Field {
             unit: None,
             required: None,
             leading_zeros: None,
+            round: false,
+            ignore_case: false,
             null_values: Vec::new(),
             folder: None,
         }

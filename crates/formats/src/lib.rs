@@ -24,7 +24,7 @@ mod schema;
 mod search;
 mod size;
 
-pub use convert::{parse_json, parse_text, parse_timestamp};
+pub use convert::{parse_json, parse_rounded, parse_text, parse_timestamp};
 pub use decode::{Decoder, Filter, Output, Pushdown};
 pub use encode::{Encoder, write_json, write_text, write_typed_json};
 pub use error::{EncodeError, FormatError, ReadError};

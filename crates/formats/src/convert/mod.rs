@@ -12,6 +12,7 @@ use jiter::{Jiter, JiterError, Peek};
 use squall::{DataType, Str, Timestamp, Value};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, json_fits};
 
+use self::number::Places;
 use crate::error::quote;
 use crate::{Size, TimeUnit};
 
@@ -31,6 +32,14 @@ pub fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
 /// Returns the reason if `text` is not such a value.
 pub fn parse_text(text: &str, data_type: DataType) -> Result<Value, String> {
     Converter::new(data_type).text(text)
+}
+
+/// Like [`parse_text`], but rounds decimals to the scale of their type.
+///
+/// # Errors
+/// Returns the reason if `text` is not such a value.
+pub fn parse_rounded(text: &str, data_type: DataType) -> Result<Value, String> {
+    Converter { places: Places::Rounded, ..Converter::new(data_type) }.text(text)
 }
 
 /// Parses one JSON value as a value of `data_type`.
@@ -60,6 +69,9 @@ pub(crate) struct Converter {
     pub required: bool,
     /// Whether a number with a leading zero or plus sign is rejected.
     pub rejects_codes: bool,
+    pub places: Places,
+    /// Whether a JSON key also matches in another case.
+    pub ignores_case: bool,
     /// The memory that a parsed JSON value may take.
     pub max_memory: usize,
 }
@@ -75,6 +87,8 @@ impl Converter {
             null_values: Vec::new(),
             required: false,
             rejects_codes: false,
+            places: Places::Exact,
+            ignores_case: false,
             max_memory: MAX_JSON_MEMORY,
         }
     }
@@ -142,7 +156,9 @@ impl Converter {
             DataType::Float => number::float(trimmed, self.decimal).map(Value::Float),
             DataType::Timestamp => self.timestamp(trimmed).map(Value::Timestamp),
             DataType::Date => self.date(trimmed).map(Value::Timestamp),
-            DataType::Numeric | DataType::Decimal { .. } => number::exact(trimmed, self.decimal, self.data_type),
+            DataType::Numeric | DataType::Decimal { .. } => {
+                number::exact(trimmed, self.decimal, self.data_type, self.places)
+            }
             _ => self.checked_tree(trimmed),
         }
     }
@@ -168,7 +184,7 @@ impl Converter {
             (DataType::Bytes, _) => Err(format!("expected a base64 string, found {}", quote(json))),
             (DataType::Int, _) => number::int(json, None).map(Value::Int),
             (DataType::Float, _) => number::float(json, None).map(Value::Float),
-            (DataType::Numeric | DataType::Decimal { .. }, _) => number::exact(json, None, self.data_type),
+            (DataType::Numeric | DataType::Decimal { .. }, _) => number::exact(json, None, self.data_type, self.places),
             _ => self.text(json),
         }
     }

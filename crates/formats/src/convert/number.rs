@@ -52,11 +52,28 @@ pub(crate) fn float(text: &str, decimal: Option<char>) -> Result<f64, String> {
     Ok(number)
 }
 
-/// Parses a value of a decimal type. Nothing is rounded.
-pub(crate) fn exact(text: &str, decimal: Option<char>, data_type: DataType) -> Result<Value, String> {
-    let number = match text.parse::<Decimal>() {
+/// The treatment of a decimal that has more places than its type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Places {
+    Exact,
+    Rounded,
+}
+
+/// Parses a value of a decimal type.
+pub(crate) fn exact(text: &str, decimal: Option<char>, data_type: DataType, places: Places) -> Result<Value, String> {
+    let parse = |text: &str| match (text.parse::<Decimal>(), data_type, places) {
+        (Ok(number), DataType::Decimal { scale, .. }, Places::Rounded) if number.scale() > scale => {
+            number.round(scale.into()).ok_or(DecimalError::TooLong)
+        }
+        (Err(DecimalError::TooLong), DataType::Decimal { scale, .. }, Places::Rounded) => {
+            round_long(text, scale).ok_or(DecimalError::TooLong)
+        }
+        (number, ..) => number,
+    };
+
+    let number = match parse(text) {
         Ok(number) if decimal != Some(',') => Ok(number),
-        _ => plain(text, decimal)?.parse(),
+        _ => parse(&plain(text, decimal)?),
     };
     match (number, data_type) {
         (Ok(number), DataType::Decimal { precision, scale }) if !number.fits(precision, scale) => Err(format!(
@@ -69,6 +86,21 @@ pub(crate) fn exact(text: &str, decimal: Option<char>, data_type: DataType) -> R
         }
         (Err(_), _) => Err(not_a_number(text)),
     }
+}
+
+/// Rounds a valid number that a [`Decimal`] cannot hold. Returns `None` if the result is still too long.
+#[cold]
+fn round_long(text: &str, scale: u8) -> Option<Decimal> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let whole = mantissa.split('.').next()?.trim_start_matches(['-', '+']);
+    let kept = i64::try_from(whole.len()).ok()? + exponent.parse::<i64>().ok()? + i64::from(scale);
+    let Ok(kept) = usize::try_from(kept) else { return Some(Decimal::default()) };
+
+    let mut digits = mantissa.bytes().filter(u8::is_ascii_digit).map(|digit| i128::from(digit - b'0'));
+    let truncated =
+        digits.by_ref().take(kept).try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add(digit))?;
+    let rounded = Decimal::new(truncated.checked_add((digits.next()? >= 5).into())?, scale.into())?;
+    Some(if text.starts_with('-') { -rounded } else { rounded })
 }
 
 /// Parses a number inside a `json` value.

@@ -79,7 +79,8 @@ impl Decoder {
         let members = Members::parse(text).ok();
         let convert = |&field: &usize| -> Result<(usize, Value), String> {
             let (converter, mut names) = (&plan.converters[field], once(&plan.names[field]).chain(&plan.paths[field]));
-            let value = match members.as_ref().map(|members| names.find_map(|name| members.get(name))) {
+            let get = if converter.ignores_case { Members::get_any_case } else { Members::get };
+            let value = match members.as_ref().map(|members| names.find_map(|name| get(members, name))) {
                 Some(Some(json)) => converter.json(json, true),
                 None if fields.len() == 1 && serde_json::from_str::<String>(text).is_ok() => {
                     converter.json(text.trim(), true)

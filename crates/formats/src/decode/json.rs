@@ -50,6 +50,8 @@ pub(crate) fn push_key(path: &mut String, key: &str) {
 #[derive(Debug, Default)]
 pub(super) struct Node {
     key: Box<str>,
+    /// The nodes that match a key in any case, if no child matches it exactly.
+    any_case: Vec<Node>,
     index: Option<usize>,
     slot: Option<usize>,
     children: Vec<Node>,
@@ -69,6 +71,21 @@ impl Node {
             self.children.len() - 1
         });
         self.children[at].insert(rest, slots)
+    }
+
+    /// Like [`insert`](Self::insert), for the other cases of the path's first key.
+    pub fn insert_any_case(&mut self, first: &str, rest: &[String], slots: &mut usize) -> usize {
+        let at = self.any_case.iter().position(|node| node.key.eq_ignore_ascii_case(first)).unwrap_or_else(|| {
+            self.any_case.push(Self { key: first.into(), ..Self::default() });
+            self.any_case.len() - 1
+        });
+        self.any_case[at].insert(rest, slots)
+    }
+
+    #[inline]
+    fn child(&self, key: &str) -> Option<&Self> {
+        let exact = self.children.iter().find(|child| *child.key == *key);
+        exact.or_else(|| self.any_case.iter().find(|node| node.key.eq_ignore_ascii_case(key)))
     }
 
     /// Validates `record` and fills `slots`. The slot of an absent value is empty.
@@ -103,7 +120,7 @@ impl Node {
     fn object(&self, parser: &mut Jiter<'_>, slots: &mut [Range<usize>], depth: usize) -> Scanned {
         let depth = depth.checked_sub(1).ok_or(JsonError::TooDeep)?;
         let other = Self::default();
-        let find = |key: &str| self.children.iter().find(|child| *child.key == *key).unwrap_or(&other);
+        let find = |key: &str| self.child(key).unwrap_or(&other);
         let mut next = parser.known_object()?.map(find);
         while let Some(child) = next {
             let peek = parser.peek()?;
@@ -179,6 +196,11 @@ impl<'a> Members<'a> {
     /// Returns a value that is not null.
     pub fn get(&self, key: &str) -> Option<&'a str> {
         self.0.iter().rfind(|(name, _)| name == key).map(|(_, value)| *value).filter(|value| *value != "null")
+    }
+
+    /// Like [`get`](Self::get), but falls back to a key in another case.
+    pub fn get_any_case(&self, key: &str) -> Option<&'a str> {
+        self.get(key).or_else(|| self.get(&self.0.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(key))?.0))
     }
 
     /// Returns `true` if this is Kafka Connect's wrapper around a value and its schema.

@@ -12,6 +12,7 @@ use super::json::{self, Node};
 use super::local_time::LocalTimes;
 use super::presence::Presence;
 use super::{Filter, Pushdown};
+use crate::convert::number::Places;
 use crate::convert::{Converter, time};
 use crate::dialect::{Dialect, Quoting};
 use crate::pattern::Pattern;
@@ -97,7 +98,7 @@ impl Plan {
         }
 
         let split_paths: Vec<_> = fields.iter().map(split_paths).collect();
-        let (tree, slots, slot_count) = paths_tree(&split_paths);
+        let (tree, slots, slot_count) = paths_tree(&fields, &split_paths);
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
         let is_tested = |field: &usize| {
             pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
@@ -244,6 +245,8 @@ fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pa
         null_values: [&options.null_values[..], &field.null_values].concat(),
         required: field.required == Some(true),
         rejects_codes: is_number && field.leading_zeros == Some(false),
+        places: if field.round { Places::Rounded } else { Places::Exact },
+        ignores_case: field.ignore_case,
         max_memory: MAX_JSON_MEMORY.max((options.max_record_size.0 as usize).saturating_mul(4)),
     }
 }
@@ -254,11 +257,18 @@ fn split_paths((name, field): (&str, &Field)) -> Vec<Vec<String>> {
 }
 
 /// Returns the tree of the fields' JSON paths, the slots of each field, and the number of slots.
-fn paths_tree(fields: &[Vec<Vec<String>>]) -> (Node, Vec<Vec<usize>>, usize) {
+fn paths_tree(fields: &Fields, paths: &[Vec<Vec<String>>]) -> (Node, Vec<Vec<usize>>, usize) {
     let mut tree = Node::default();
     let mut slot_count = 0;
-    let slots = fields.iter().map(|paths| paths.iter().map(|keys| tree.insert(keys, &mut slot_count)).collect());
-    let slots = slots.collect();
+    let mut slots = Vec::new();
+    for ((_, field), paths) in fields.iter().zip(paths) {
+        let mut own = Vec::from_iter(paths.iter().map(|keys| tree.insert(keys, &mut slot_count)));
+        if field.ignore_case {
+            let split = paths.iter().filter_map(|keys| keys.split_first());
+            own.extend(split.map(|(first, rest)| tree.insert_any_case(first, rest, &mut slot_count)));
+        }
+        slots.push(own);
+    }
     (tree, slots, slot_count)
 }
 
@@ -342,6 +352,9 @@ fn check_field(field: &Field, format: Format) -> Result<(), String> {
     }
     if field.folder.is_some() && !field.path.is_empty() {
         return Err("a field has either a `folder` or a `path`; remove one".to_owned());
+    }
+    if field.ignore_case && format != Format::Json {
+        return Err("`ignore_case` applies only to JSON; remove it".to_owned());
     }
     if let Some(pattern) = &field.format {
         time::check_format(pattern).map_err(|error| {

@@ -68,7 +68,12 @@ impl Rows {
         for (field, (cell, (_, data_type))) in cells.zip(&spout.fields).enumerate() {
             match cell {
                 Cell::Text(text) => {
-                    if let Err(reason) = text::parse_into(&text, *data_type, &mut self.row[field]) {
+                    let parsed = if spout.rounded.contains(&field) {
+                        text::parse_rounded(&text, *data_type).map(|value| self.row[field] = value)
+                    } else {
+                        text::parse_into(&text, *data_type, &mut self.row[field])
+                    };
+                    if let Err(reason) = parsed {
                         invalid.push((field, reason));
                         self.row[field] = text::shown(&text);
                     }
@@ -429,6 +434,7 @@ mod tests {
             table: "t".into(),
             fields: vec![("n".into(), DataType::Int)],
             key: Vec::new(),
+            rounded: Vec::new(),
         };
         let (topology, url) = (String::new(), Secret::literal(""));
         Decoder::new(

@@ -81,6 +81,7 @@ impl PostgresCdcOptions {
             id: id.to_owned(),
             table: self.table.clone(),
             fields: self.fields.iter().map(field).collect(),
+            rounded: self.fields.iter().enumerate().filter(|(_, (_, field))| field.round).map(|(at, _)| at).collect(),
             key: self.key.iter().map(position).collect::<Result<_, _>>()?,
         })
     }
@@ -123,8 +124,15 @@ impl SourceConnector for PostgresCdcOptions {
         }
         for (name, field) in self.fields.iter() {
             check("fields", names::check(field.path.first().map_or(name, String::as_str)));
-            if *field != Field::new(field.kind).paths(field.path.first()) {
-                check("fields", Err(format!("the field `{name}` can only have a type and one `path`")));
+
+            let mut allowed = Field::new(field.kind).paths(field.path.first());
+            // Rounding could make two keys equal.
+            allowed.round = field.round && self.key.iter().all(|it| it != name);
+            if *field != allowed {
+                check(
+                    "fields",
+                    Err(format!("the field `{name}` can only have a type and one `path`, and `round` outside the key")),
+                );
             }
             if self.key.iter().any(|it| it == name) && !is_exact(field.kind.into()) {
                 check(

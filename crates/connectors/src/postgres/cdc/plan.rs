@@ -19,6 +19,8 @@ pub(super) struct Spout {
     pub fields: Vec<(String, DataType)>,
     /// The positions of the key's fields.
     pub key: Vec<usize>,
+    /// The positions of the fields whose decimals are rounded.
+    pub rounded: Vec<usize>,
 }
 
 impl Spout {
@@ -30,7 +32,8 @@ impl Spout {
 
     /// Returns a hash that changes with the spout's stored name, fields or key.
     pub fn fingerprint(&self) -> String {
-        let fields = Vec::from_iter(self.fields.iter().map(|(column, data_type)| format!("{column} {data_type}")));
+        let mut fields = Vec::from_iter(self.fields.iter().map(|(column, data_type)| format!("{column} {data_type}")));
+        self.rounded.iter().for_each(|field| fields[*field].push_str(" rounded"));
         format!("{:016x}", xxh3_64(format!("{}: {} by {:?}", self.stored_name, fields.join(", "), self.key).as_bytes()))
     }
 }

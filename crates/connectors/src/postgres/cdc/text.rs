@@ -92,6 +92,27 @@ pub(super) fn parse_into(text: &[u8], data_type: DataType, value: &mut Value) ->
     Ok(())
 }
 
+/// Like [`parse`], but rounds decimals to the scale of their type.
+pub(super) fn parse_rounded(text: &[u8], data_type: DataType) -> Result<Value, String> {
+    fn round(texts: &Value, data_type: DataType) -> Result<Value, String> {
+        match texts {
+            Value::Str(text) => squall_formats::parse_rounded(text, data_type),
+            Value::List(items) => {
+                items.iter().map(|item| round(item, data_type)).collect::<Result<_, _>>().map(Value::List)
+            }
+            _ => Ok(Value::Null),
+        }
+    }
+
+    parse(text, data_type).or_else(|reason| {
+        let rounded = match data_type.item() {
+            Some(item) => round(&parse(text, DataType::TextList)?, item),
+            None => round(&parse(text, DataType::Text)?, data_type),
+        };
+        rounded.or(Err(reason))
+    })
+}
+
 /// Parses up to 18 digits, which cannot overflow.
 #[inline]
 fn short_int(text: &[u8]) -> Option<i64> {
