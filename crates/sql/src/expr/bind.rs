@@ -73,6 +73,7 @@ impl<'a> Binder<'a> {
         }
 
         let operand = self.compute(expr, span)?;
+        self.compare_call_with_flink(expr);
         if !matches!(expr, Ast::Nested(_)) {
             self.origin = std::mem::take(&mut self.next_origin);
         }
@@ -320,6 +321,7 @@ impl<'a> Binder<'a> {
                     self.next_origin = json_null::parsed(&traced.0);
                 }
 
+                self.compare_cast_with_flink(expr, traced.0.ty, to);
                 let is_scalar = to != Type::Json && to.item().is_none();
                 self.cast(expr, members::adapt(traced, if is_scalar { Type::Text } else { to })?, data_type, lenient)
             }

@@ -5,6 +5,7 @@ pub(crate) mod call;
 pub(crate) mod cast;
 pub(crate) mod coerce;
 mod corrections;
+mod flink;
 mod json_null;
 mod literal;
 pub(crate) mod logic;
@@ -65,6 +66,11 @@ impl Environment {
     /// Chooses the rules for later queries and expressions. The default is the first revision, which existing state needs.
     pub fn set_revision(&mut self, revision: Revision) {
         self.functions.rules.revision = revision;
+    }
+
+    /// Makes the [notes](Self::start_notes) warn of expressions that have another value in Flink.
+    pub fn compare_with_flink(&mut self) {
+        self.functions.compares_with_flink = true;
     }
 
     /// Returns empty notes, to which later queries and expressions add.
