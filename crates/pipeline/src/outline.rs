@@ -26,6 +26,9 @@ pub struct Outline {
     pub components: Vec<ComponentOutline>,
     /// Likely mistakes that do not make the file invalid.
     pub warnings: Vec<String>,
+    /// Whether the file is written in SQL.
+    #[serde(skip)]
+    pub is_script: bool,
 }
 
 /// The section of the file that declares a component.
@@ -101,6 +104,7 @@ impl Pipeline {
             checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
             warnings: crate::warnings::of(self, &retractions),
+            is_script: self.is_script(),
         }
     }
 

@@ -73,7 +73,11 @@ impl Problem {
 
 /// Collects the problems of one file.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Vec<Problem>);
+pub(crate) struct Problems {
+    found: Vec<Problem>,
+    /// The places that errors do not quote, because they may hold secrets.
+    hidden: Vec<Span>,
+}
 
 impl Problems {
     /// Records a problem at `span`.
@@ -85,33 +89,42 @@ impl Problems {
 
     /// Records a problem that has no place in the file.
     pub fn general(&mut self, message: impl Into<String>) -> &mut Problem {
-        self.0.push(Problem { code: codes::INVALID_FILE, message: message.into(), help: None, span: None });
-        self.0.last_mut().expect("a problem was just added")
+        self.found.push(Problem { code: codes::INVALID_FILE, message: message.into(), help: None, span: None });
+        self.found.last_mut().expect("a problem was just added")
     }
 
     pub fn append(&mut self, mut other: Self) {
-        self.0.append(&mut other.0);
+        self.found.append(&mut other.found);
+        self.hidden.append(&mut other.hidden);
+    }
+
+    /// Masks a place in every error.
+    pub fn hide(&mut self, span: &Span) {
+        self.hidden.push(span.clone());
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.found.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.found.is_empty()
     }
 
     /// Returns the problems as an error, in the order of the file.
     pub fn into_error(mut self, quotable: &Quotable) -> InvalidFile {
-        self.0.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
-        self.0.dedup_by(|a, b| (&a.span, &a.message) == (&b.span, &b.message));
-        let omitted = self.0.len().saturating_sub(MAX_PROBLEMS);
-        self.0.truncate(MAX_PROBLEMS);
-        for problem in &mut self.0 {
-            problem.message = printable(&problem.message);
-            problem.help = problem.help.as_deref().map(printable);
+        self.found.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
+        self.found.dedup_by(|a, b| (&a.span, &a.message) == (&b.span, &b.message));
+        let omitted = self.found.len().saturating_sub(MAX_PROBLEMS);
+        self.found.truncate(MAX_PROBLEMS);
+        for problem in &mut self.found {
+            problem.message = quotable.worded(&problem.message);
+            problem.help = problem.help.as_deref().map(|help| quotable.worded(help));
         }
-        InvalidFile { file: quotable.clone(), problems: self.0, omitted }
+
+        let mut file = quotable.clone();
+        self.hidden.iter().for_each(|span| file.mask(span));
+        InvalidFile { file, problems: self.found, omitted }
     }
 }
 
@@ -133,18 +146,25 @@ pub(crate) fn printable(text: &str) -> String {
 pub(crate) struct Quotable {
     name: String,
     text: String,
+    /// Advice for TOML files, each with its replacement for this file.
+    pub advice: &'static [(&'static str, &'static str)],
 }
 
 impl Quotable {
     /// Masks passwords in URLs, the values of keys that look secret, and control characters.
     pub fn new(name: &str, text: &str) -> Self {
-        let mut quotable = Self { name: printable(name), text: text.to_owned() };
+        let mut quotable = Self { name: printable(name), text: text.to_owned(), advice: &[] };
         let controls = text
             .match_indices(|it: char| (it.is_control() && !matches!(it, '\n' | '\r' | '\t')) || is_bidi_control(it));
         for span in controls.map(|(at, found)| at..at + found.len()).chain(crate::secrets::likely_secrets(text)) {
             quotable.mask(&span);
         }
         quotable
+    }
+
+    /// Returns a message in printable form, with advice that suits the file's syntax.
+    fn worded(&self, message: &str) -> String {
+        self.advice.iter().fold(printable(message), |text, (toml, own)| text.replace(toml, own))
     }
 
     /// Replaces the text in `span` with asterisks, except for line ends.

@@ -28,6 +28,8 @@ pub enum PipelineError {
         count: u64,
         /// The components that rejected them. There is at least one.
         components: Vec<String>,
+        /// The ways to handle such rows, in the syntax of the file.
+        remedy: String,
     },
     /// An ad hoc query rejected this many rows.
     #[error("the result leaves out {} row(s), which were rejected", Grouped(*.0))]
@@ -116,10 +118,7 @@ impl PipelineError {
             Self::Topology(invalid) => invalid.problems().take(1).map(squall::Problem::next_step).collect(),
             Self::Run(error) => error.next_step().to_owned(),
             Self::Edit(edit) => edit.next_step(),
-            Self::Rejected { components, .. } => format!(
-                "fix the causes shown above, add a sink with input = \"{}.rejected\", or set on_error = \"skip\"",
-                components[0]
-            ),
+            Self::Rejected { remedy, .. } => format!("fix the causes shown above, {remedy}"),
             Self::LeftOut(_) => {
                 "fix the causes shown above; to set a type, write read_csv(PATH, types => {'NAME': 'text'}) or read_json".to_owned()
             }

@@ -95,6 +95,7 @@ impl Pipeline {
         let mut quotable = Quotable::new(file, text);
         if sql_file::is_script(file, text) {
             sql_file::secrets::likely(text).iter().for_each(|span| quotable.mask(span));
+            quotable.advice = &sql_file::advice::REPLACEMENTS;
             if !params.is_empty() {
                 problems.general("a SQL file has no parameters").help("write the values in the file");
             }
@@ -115,6 +116,9 @@ impl Pipeline {
 
         let mut checker = Checker::new(text, &readable, problems);
         checker.catalog.env.params = params.sql_values();
+        if sql_file::is_for_flink(file, text) {
+            checker.catalog.env.compare_with_flink();
+        }
         let top = checker.top_level(&root);
         let revision = top.as_ref().and_then(|top| top.sql_revision).map_or(revision, Revision::of_number);
         checker.catalog.env.set_revision(revision);

@@ -73,15 +73,12 @@ pub(super) fn convert(
 
     // A sink upserts only by a key that the planner can prove, and an expression hides a key from it.
     let mut select = String::new();
-    let is_unique =
-        |is_in_key: &dyn Fn(usize) -> bool| result.unique_keys().any(|own| own.iter().all(|it| is_in_key(*it)));
-    let is_unchanged = |index| key.iter().any(|(_, value)| *value == position_name(index));
-    if writing.updates == Updates::Upserted && result.is_updating() && !is_unique(&is_unchanged) {
+    let is_unchanged = |index: &usize| key.iter().any(|(_, value)| *value == position_name(*index));
+    let is_unique = result.unique_keys().any(|own| own.iter().all(is_unchanged));
+    if writing.updates == Updates::Upserted && result.is_updating() && !is_unique {
         select = format!("DISTINCT ON ({}) ", Vec::from_iter(key.iter().map(|(_, value)| value.as_str())).join(", "));
 
-        let declared = writing.columns.iter().zip(&positions).filter(|(column, _)| writing.key.contains(&column.name));
-        let declared = Vec::from_iter(declared.filter_map(|(_, position)| *position));
-        if !is_unique(&|index| declared.contains(&index)) {
+        if !has_table_key(result, writing, &positions) {
             let warning =
                 "keeps only one of the rows that share a key, and its query may return several; group by the key";
             options.warnings.push(warning.to_owned());
@@ -132,6 +129,39 @@ fn positions(
         }
     }
     Some(positions)
+}
+
+/// Returns `true` if the columns that fill the table's key identify the rows of an updating result.
+fn has_table_key(result: &StreamSchema, writing: &Writing, positions: &[Option<usize>]) -> bool {
+    let key = writing.columns.iter().zip(positions).filter(|(column, _)| writing.key.contains(&column.name));
+    let key = Vec::from_iter(key.filter_map(|(_, position)| *position));
+    result.unique_keys().any(|own| own.iter().all(|index| key.contains(index)))
+}
+
+/// Refuses a `GROUP BY` with more keys than the table. Flink keeps the group that changed last, which depends on timing.
+pub(super) fn refuse_finer_groups(
+    insert: &Insert,
+    result: &StreamSchema,
+    group_keys: usize,
+    writing: &Writing,
+    options: &mut Options<'_>,
+) {
+    if writing.updates != Updates::Upserted || !(1..group_keys).contains(&writing.key.len()) {
+        return;
+    }
+
+    if positions(insert, result, writing, options).is_some_and(|it| !has_table_key(result, writing, &it)) {
+        let key = writing.key.join(", ");
+        let message = format!(
+            "the query groups by more than the key of `{}`, so its groups could overwrite each other",
+            insert.table.text
+        );
+        let help = format!(
+            "group only by ({key}), extend the PRIMARY KEY, or choose the latest group, as in \
+             SELECT DISTINCT ON ({key}) ... GROUP BY {key}, day ORDER BY {key}, day DESC"
+        );
+        options.refuse(&insert.table.span, message, &help);
+    }
 }
 
 /// Returns the SQL that converts a value, or `None` if the types are unrelated.

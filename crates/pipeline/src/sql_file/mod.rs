@@ -3,6 +3,8 @@
 //! A script is translated into the same [document](crate::document) as a TOML file, with the places of its values in the
 //! script. Checks, deployment and edits then treat both alike, and slots see only the portable TOML form.
 
+pub(crate) mod advice;
+mod aliases;
 mod connectors;
 mod inserts;
 mod nodes;
@@ -13,11 +15,15 @@ mod settings;
 mod sources;
 mod syntax;
 mod text;
+mod topics;
 mod translate;
+mod unknown_options;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use self::queries::Graph;
+use self::syntax::ast::Script;
 use self::syntax::lexer::{Kind, tokens};
 use self::translate::Translator;
 use crate::document::Node;
@@ -33,6 +39,21 @@ pub(crate) fn is_script(file: &str, text: &str) -> bool {
     let first = tokens(text).next();
     stem(file).is_some()
         || first.is_some_and(|it| it.kind == Kind::Comment || FIRST_TOKENS.iter().any(|word| it.is(word)))
+}
+
+/// Returns `true` for a script whose tables all have Flink's syntax.
+pub(crate) fn is_for_flink(file: &str, text: &str) -> bool {
+    is_script(file, text) && syntax::parse(text, &mut Problems::default()).is_for_flink()
+}
+
+/// Returns the statements of a script in the form in which they are translated.
+fn read(text: &str, problems: &mut Problems) -> Script {
+    let mut script = syntax::parse(text, problems);
+    if script.is_for_flink() {
+        aliases::keep_case(&mut script);
+    }
+    topics::split(&mut script);
+    script
 }
 
 /// Returns the name of a `.sql` file without its extension.
@@ -51,8 +72,9 @@ pub(crate) fn parse(
     check: impl FnOnce(Node, &mut Problems) -> Vec<Component>,
     problems: &mut Problems,
 ) -> Option<(Node, Vec<String>)> {
-    let script = syntax::parse(text, problems);
+    let script = read(text, problems);
     if !problems.is_empty() {
+        secrets::values(text).iter().for_each(|span| problems.hide(span));
         return None;
     }
 
@@ -72,10 +94,34 @@ pub(crate) fn parse(
     let mut root = translator.root;
     root.finish("setting");
     problems.append(root.problems);
+    unknown_options::refuse(&script, problems);
     problems.is_empty().then(|| (root.section, root.warnings.iter().map(|warning| printable(warning)).collect()))
 }
 
 impl Pipeline {
+    fn text(&self) -> &str {
+        str::from_utf8(&self.original.contents).unwrap_or_default().trim_start_matches('\u{feff}')
+    }
+
+    pub(crate) fn is_script(&self) -> bool {
+        is_script(&self.original.file, self.text())
+    }
+
+    /// Returns the queries through which the query `reader` sees the tables whose columns differ from their sources' fields.
+    pub(crate) fn table_queries(&self, reader: &str) -> BTreeMap<String, String> {
+        if !self.is_script() {
+            return BTreeMap::new();
+        }
+
+        let reads_clock = sources::calls_clock(reader);
+        let mut tables = read(self.text(), &mut Problems::default()).tables;
+        tables.retain(|table| self.component(&table.name.text).is_some_and(|it| it.section() == "spout"));
+        tables
+            .iter()
+            .filter_map(|it| Some((it.name.text.clone(), sources::definition(it, reads_clock)?.text)))
+            .collect()
+    }
+
     /// Returns this pipeline's `text` as a master needs it.
     ///
     /// A script that is named after its file gets a last statement with that name, so its lines keep their numbers.

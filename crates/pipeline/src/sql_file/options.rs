@@ -21,6 +21,8 @@ pub(super) struct Options<'a> {
     given: &'a [Property],
     /// The names that were looked up.
     pub known: BTreeSet<String>,
+    /// The places of the values that were accepted only for the prefix of their names.
+    pub passed_on: Vec<Span>,
     pub section: Node,
     pub problems: Problems,
     pub warnings: Vec<String>,
@@ -29,7 +31,14 @@ pub(super) struct Options<'a> {
 impl<'a> Options<'a> {
     pub fn new(given: &'a [Property], span: &Span) -> Self {
         let section = nodes::table(span);
-        Self { given, known: BTreeSet::new(), section, problems: Problems::default(), warnings: Vec::new() }
+        Self {
+            given,
+            known: BTreeSet::new(),
+            passed_on: Vec::new(),
+            section,
+            problems: Problems::default(),
+            warnings: Vec::new(),
+        }
     }
 
     /// Sets a key of the section. Dots separate the keys of nested tables.
@@ -137,16 +146,24 @@ impl<'a> Options<'a> {
         let found = Vec::from_iter(found.filter(|(_, option)| !self.known.contains(&option.key.text)));
 
         self.known.extend(found.iter().map(|(_, option)| option.key.text.clone()));
+        self.passed_on.extend(found.iter().map(|(_, option)| option.value.span.clone()));
         found
     }
 
-    /// Applies the options that set keys directly, and refuses those that are still unknown.
-    pub fn finish(&mut self, kind: &str) {
+    /// Applies the options that set keys directly.
+    pub fn apply_own(&mut self) {
         for (path, option) in self.remaining(OWN_PREFIX) {
             self.set(path, nodes::inferred(option));
         }
+    }
 
-        for Property { key, .. } in self.given.iter().filter(|option| !self.known.contains(&option.key.text)) {
+    /// Applies those options, and refuses any that is still unknown. Errors show no value whose name may be misspelt.
+    pub fn finish(&mut self, kind: &str) {
+        self.apply_own();
+        self.passed_on.iter().for_each(|span| self.problems.hide(span));
+
+        for Property { key, value, .. } in self.given.iter().filter(|option| !self.known.contains(&option.key.text)) {
+            self.problems.hide(&value.span);
             let help = match squall_types::nearest(&key.text, self.known.iter().map(String::as_str)) {
                 Some(nearest) => format!("did you mean `{nearest}`?"),
                 None => format!("remove it; docs/sql-files.md lists the supported {kind}s"),

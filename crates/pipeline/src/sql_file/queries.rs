@@ -64,7 +64,8 @@ impl<'a> Graph<'a> {
         let mut queued = BTreeSet::new();
         while let Some(mut bolt) = pending.pop() {
             let mut names = tokens(&bolt.query.text).filter(|token| token.kind != Kind::String);
-            let reads_clock = names.any(|name| clocks.contains(&name.value().to_ascii_lowercase()));
+            let reads_clock =
+                names.any(|name| clocks.contains(&name.value().to_ascii_lowercase())) || has_implicit_time(bolt.query);
 
             for view in graph.resolve(script, &inputs, reads_clock, &mut bolt) {
                 if !view.is_materialized && queued.insert(&view.name.text) {
@@ -92,7 +93,7 @@ impl<'a> Graph<'a> {
         while let Some(input) = pending.pop() {
             let is_main = input.suffix.is_empty();
             match script.view(input.name) {
-                // The planner follows arrival times and versions only within one query.
+                // The planner follows arrival times, implicit event times and versions only within one query.
                 Some(view) if is_main && !view.is_materialized && (reads_clock || input.is_temporal) => {
                     let is_known = bolt.inlined.iter().any(|known| known.name.is(input.name));
                     if !is_known {
@@ -137,6 +138,15 @@ fn inputs<'a>(script: &'a Script, query: &Sql, problems: &mut Problems) -> Vec<I
         inputs.push(Input { name, suffix: stream[name.len()..].to_ascii_lowercase(), is_temporal });
     }
     inputs
+}
+
+/// Returns `true` if a query has one of Arroyo's windows, which name no time column.
+fn has_implicit_time(query: &Sql) -> bool {
+    Vec::from_iter(tokens(&query.text)).windows(3).any(|it| {
+        ["tumble", "hop", "session"].iter().any(|name| it[0].is(name))
+            && it[1].is("(")
+            && (it[2].is("INTERVAL") || it[2].kind == Kind::String)
+    })
 }
 
 /// Returns the names that tables and views give to `proctime()`, in lower case.

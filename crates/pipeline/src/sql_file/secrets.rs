@@ -1,5 +1,6 @@
 //! Finds the literal secrets of a script.
 
+use super::queries::Graph;
 use super::syntax::lexer::{self, Kind, quoted_length};
 use super::syntax::parse;
 use crate::problem::{Problems, Span};
@@ -37,9 +38,19 @@ pub(crate) fn likely(text: &str) -> Vec<Span> {
     spans
 }
 
+/// Finds everything that may be the value of an option, in a script whose options cannot be checked.
+pub(super) fn values(text: &str) -> Vec<Span> {
+    let tokens = Vec::from_iter(lexer::tokens(text).filter(|token| token.kind != Kind::Comment));
+    let assigned = tokens
+        .windows(2)
+        .filter(|pair| pair[0].is("=") || (pair[0].kind == Kind::String && pair[1].kind == Kind::String));
+    assigned.map(|pair| pair[1].span()).collect()
+}
+
 fn is_secret(name: &str) -> bool {
     let dotted = name.to_ascii_lowercase().replace(['-', '_'], ".");
-    is_secret_name(name) || SECRET_WORDS.iter().any(|word| dotted.contains(word))
+    let is_misspelt = |word| squall_types::nearest(word, ["password"]).is_some();
+    is_secret_name(name) || dotted.split('.').any(is_misspelt) || SECRET_WORDS.iter().any(|word| dotted.contains(word))
 }
 
 /// Finds the password in `://user:password@host`.
@@ -84,6 +95,18 @@ pub(crate) fn to_hide(text: &str, hidden: &[Span]) -> Vec<Span> {
             && (is_secret(&it.key.text) || hidden.contains(&it.value.span) || !likely(&it.value.text).is_empty())
     });
     let mut spans = Vec::from_iter(secret.map(|option| option.value.span.clone()));
+
+    // No connector checks the options that an unused table would pass on to it.
+    let graph = Graph::new(&script, &mut Problems::default());
+    let is_named =
+        |name: &str| script.inserts.iter().map(|it| &it.table).chain(&script.templates).any(|it| it.is(name));
+    for table in script.tables.iter().filter(|it| !graph.read.contains_key(&*it.name.text) && !is_named(&it.name.text))
+    {
+        let unchecked = table.options.iter().filter(|it| {
+            it.reference.is_none() && ["properties.", "squall."].iter().any(|prefix| it.key.text.starts_with(prefix))
+        });
+        spans.extend(unchecked.map(|option| option.value.span.clone()));
+    }
 
     for comment in lexer::tokens(text).filter(|token| token.kind == Kind::Comment) {
         let body = comment.text.strip_suffix("*/").unwrap_or(comment.text);

@@ -30,7 +30,7 @@ const TUNING: [&str; 14] = [
 ];
 
 /// The settings that apply to the components.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Settings {
     pub ttl: Option<Duration>,
     pub idle_timeout: Option<Duration>,

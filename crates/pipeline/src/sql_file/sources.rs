@@ -7,7 +7,7 @@ use super::connectors::shape::{self, Reading, SourceKind};
 use super::nodes;
 use super::options::Options;
 use super::settings::Settings;
-use super::syntax::ast::{ColumnKind, Dialect, Table, Watermark};
+use super::syntax::ast::{ColumnKind, Dialect, Table, Watermark, Word};
 use super::text::{Sql, identifier};
 use crate::document::Node;
 use crate::keys::IMPLICIT_ARRIVAL;
@@ -15,6 +15,10 @@ use crate::source_text::UNLIMITED;
 
 /// A period that does not end, but that can still be added to a clock.
 const NEVER: &str = "36500d";
+/// Arroyo's delay for a table without a watermark.
+const ARROYO_DELAY: Duration = Duration::from_secs(1);
+/// The hidden field that holds a message's timestamp.
+const MESSAGE_TIME: &str = "message-time";
 
 /// The ways in which the queries read a table.
 #[derive(Clone, Copy, Default)]
@@ -26,34 +30,87 @@ pub(super) struct Usage {
 pub(super) struct Source {
     pub kind: SourceKind,
     /// The table's columns, if they differ from the source's fields.
-    pub columns: Option<Projection>,
+    columns: Option<Projection>,
     /// The `event_time` of a computed column, which needs a bolt.
-    pub computed_time: Option<Node>,
+    computed_time: Option<Node>,
+}
+
+impl Source {
+    /// Returns the name, the query and the `event_time` of the bolt that computes the table's time.
+    pub fn timed_bolt(&self) -> Option<(Word, Sql, Node)> {
+        let columns = self.columns.as_ref()?;
+        let time = self.computed_time.clone()?;
+
+        let early = columns.declared.iter().filter(|(name, expression)| self.is_early(name, expression.as_ref()));
+        let list = columns.list(early.map(|(name, expression)| (name, expression.as_ref())));
+        Some((columns.timed_name(), columns.query(&list, false), time))
+    }
+
+    /// Returns `true` if that bolt has a column. Readers compute the others, so that an unused one rejects no row.
+    fn is_early(&self, name: &str, expression: Option<&Sql>) -> bool {
+        self.computed_time.as_ref().and_then(|time| time.get("field")?.as_text()) == Some(name)
+            || expression.is_none_or(|it| calls_clock(&format!("SELECT {}", it.text)))
+    }
+
+    /// Returns the query through which a reader sees the table, unless it reads the source directly.
+    pub fn definition(&self, reads_clock: bool) -> Option<Sql> {
+        let columns = self.columns.as_ref()?;
+        let all = columns.declared.iter().map(|(name, expression)| (name, expression.as_ref()));
+        if self.computed_time.is_none() {
+            return Some(columns.query(&columns.list(all), reads_clock && self.kind == SourceKind::Appending));
+        }
+
+        let mut query = columns.list(all.map(|(name, it)| (name, it.filter(|_| !self.is_early(name, it)))));
+        query.push(&format!(" FROM {} AS {}", identifier(&columns.timed_name().text), identifier(&columns.table.text)));
+        Some(query)
+    }
 }
 
 /// Computes the columns of a table from the fields of its source.
-pub(super) struct Projection {
-    source: String,
+struct Projection {
+    table: Word,
     /// The select list of the columns that computed columns can read.
     stored: String,
-    /// The select list of all columns.
-    declared: Sql,
+    /// The names of all columns, with the expressions of those that are computed.
+    declared: Vec<(String, Option<Sql>)>,
     has_arrival: bool,
 }
 
 impl Projection {
-    /// Returns the query. With `keeps_clock`, it passes on the hidden column that `now()` reads.
-    pub fn query(&self, keeps_clock: bool) -> Sql {
-        let Self { source, stored, declared, has_arrival } = self;
-        let needs_clock = keeps_clock || calls_clock(&format!("SELECT {}", declared.text));
-        let clock =
-            if needs_clock && !has_arrival { format!(", {}", identifier(IMPLICIT_ARRIVAL)) } else { String::new() };
+    fn timed_name(&self) -> Word {
+        Word::new(format!("{}-timed", self.table.text), &self.table.span)
+    }
 
-        let mut query = Sql::new("SELECT ", &declared.span);
-        query.append(declared).push(if keeps_clock { &clock } else { "" });
-        query.push(&format!(" FROM (SELECT {stored}{clock} FROM {source}) AS {source}"));
+    /// Returns a `SELECT` without its `FROM`.
+    fn list<'c>(&self, columns: impl Iterator<Item = (&'c String, Option<&'c Sql>)>) -> Sql {
+        let mut list = Sql::new("", &self.table.span);
+        for (index, (name, expression)) in columns.enumerate() {
+            list.push(if index == 0 { "SELECT " } else { ", " });
+            if let Some(expression) = expression {
+                list.append(expression).push(" AS ");
+            }
+            list.push(&identifier(name));
+        }
+        list
+    }
+
+    /// Applies such a list to the source. With `keeps_clock`, it passes on the hidden column that `now()` reads.
+    fn query(&self, list: &Sql, keeps_clock: bool) -> Sql {
+        let source = identifier(&self.table.text);
+        let needs_clock = (keeps_clock || calls_clock(&list.text)) && !self.has_arrival;
+        let clock = if needs_clock { format!(", {}", identifier(IMPLICIT_ARRIVAL)) } else { String::new() };
+
+        let mut query = list.clone();
+        query.push(if keeps_clock { &clock } else { "" });
+        query.push(&format!(" FROM (SELECT {}{clock} FROM {source}) AS {source}", self.stored));
         query
     }
+}
+
+/// Returns the [definition](Source::definition) of a valid table.
+pub(super) fn definition(table: &Table, reads_clock: bool) -> Option<Sql> {
+    let mut options = Options::new(&table.options, &table.name.span);
+    translate(table, Usage::default(), Settings::default(), &mut options)?.definition(reads_clock)
 }
 
 /// Returns `true` if a query calls `now()` or another function of the arrival time.
@@ -65,7 +122,11 @@ pub(super) fn calls_clock(query: &str) -> bool {
 pub(super) fn translate(table: &Table, usage: Usage, settings: Settings, options: &mut Options<'_>) -> Option<Source> {
     let reading = connectors::source(table, usage.is_temporal, options)?;
     if table.physical().next().is_none() {
-        options.refuse(&table.name.span, format!("`{}` has no columns", table.name.text), "list them after its name");
+        options.refuse(
+            &table.name.span,
+            format!("`{}` has no columns", table.name.text),
+            "list them after its name; they are not read from a schema",
+        );
     }
     if usage.reads_rejected {
         options.set("on_error", "reject");
@@ -80,20 +141,20 @@ pub(super) fn translate(table: &Table, usage: Usage, settings: Settings, options
         options.refuse(&key.span, "a source that only appends cannot replace rows by key", help);
     }
 
+    let computed_time = event_time(table, &reading, settings, options);
     let columns = projection(table, &reading, options);
     if reading.kind == SourceKind::Lookup && columns.is_some() {
         let message = "a jdbc table that is read can only have plain columns, named with letters, digits and _";
         options.refuse(&table.name.span, message, "compute other columns in the query");
     }
 
-    let computed_time = event_time(table, &reading, settings, options);
     Some(Source { kind: reading.kind, columns, computed_time })
 }
 
 fn projection(table: &Table, reading: &Reading, options: &mut Options<'_>) -> Option<Projection> {
     let mut stored = Vec::new();
-    let mut declared = Sql::new("", &table.name.span);
-    let mut is_plain = true;
+    let mut declared = Vec::new();
+    let mut is_plain = options.section.get("timestamp_column").is_none();
     let mut arrival = None;
 
     for column in &table.columns {
@@ -117,29 +178,42 @@ fn projection(table: &Table, reading: &Reading, options: &mut Options<'_>) -> Op
         }
         is_plain &= value == name && matches!(column.kind, ColumnKind::Physical(_));
 
-        if !declared.text.is_empty() {
-            declared.push(", ");
-        }
         if let ColumnKind::Computed(expression) = &column.kind {
-            declared.append(expression).push(" AS ");
+            declared.push((column.name.text.clone(), Some(expression.clone())));
         } else {
             stored.push(if value == name { value } else { format!("{value} AS {name}") });
+            declared.push((column.name.text.clone(), None));
         }
-        declared.push(&name);
     }
 
-    let source = identifier(&table.name.text);
-    (!is_plain).then(|| Projection { source, stored: stored.join(", "), declared, has_arrival: arrival.is_some() })
+    (!is_plain).then(|| Projection {
+        table: table.name.clone(),
+        stored: stored.join(", "),
+        declared,
+        has_arrival: arrival.is_some(),
+    })
 }
 
 /// Writes the source's `event_time`, or returns it if a query must compute its column.
 fn event_time(table: &Table, reading: &Reading, settings: Settings, options: &mut Options<'_>) -> Option<Node> {
     let idle_timeout = options.duration(&["scan.watermark.idle-timeout"]).or(settings.idle_timeout);
+    let settings = Settings { idle_timeout, ..settings };
     options.unsupported("watermark_field", "write WATERMARK FOR column AS column - INTERVAL '5' SECOND");
 
     let named = options.text(&["event_time_field"]);
-    let named = named.map(|column| Watermark { column: column.clone(), delay: Duration::from_secs(1) });
-    let watermark = table.watermark.clone().or(named)?;
+    let named = named.map(|column| Watermark { column: column.clone(), delay: ARROYO_DELAY });
+    let Some(watermark) = table.watermark.clone().or(named) else {
+        // Arroyo times a row by its message.
+        if table.dialect == Dialect::Arroyo && reading.has_metadata && reading.kind == SourceKind::Appending {
+            let declared = options.section.get("timestamp_column").and_then(Node::as_text);
+            let column = Word::new(declared.unwrap_or(MESSAGE_TIME), &table.name.span);
+            options.set("timestamp_column", &column);
+
+            let keys = time_keys(table, &column, ARROYO_DELAY, settings, options);
+            options.set("event_time", keys);
+        }
+        return None;
+    };
     let column = shape::column(table, &watermark.column, options)?;
 
     let is_cdc = table.option("connector").is_some_and(|connector| connector.value.is("postgres-cdc"));
@@ -150,17 +224,28 @@ fn event_time(table: &Table, reading: &Reading, settings: Settings, options: &mu
 
     let is_computed =
         matches!(column.kind, ColumnKind::Computed(_)) || reading.expressions.contains_key(&column.name.text);
-    let mut keys = nodes::table(&watermark.column.span);
-    nodes::set(&mut keys, &["field"], if is_computed { column.name.text.clone() } else { column.field() });
+    let field = Word::new(if is_computed { column.name.text.clone() } else { column.field() }, &watermark.column.span);
+    let keys = time_keys(table, &field, watermark.delay, settings, options);
+    if is_computed {
+        return Some(keys);
+    }
+    options.set("event_time", keys);
+    None
+}
+
+/// Returns the value of `event_time`.
+fn time_keys(table: &Table, field: &Word, delay: Duration, settings: Settings, options: &mut Options<'_>) -> Node {
+    let mut keys = nodes::table(&field.span);
+    nodes::set(&mut keys, &["field"], field);
     if settings.is_batch {
         nodes::set(&mut keys, &["max_delay"], UNLIMITED);
     } else {
-        nodes::set(&mut keys, &["max_delay"], watermark.delay);
+        nodes::set(&mut keys, &["max_delay"], delay);
     }
     nodes::set(&mut keys, &["max_future"], NEVER);
     nodes::set(&mut keys, &["advance_when_idle"], false);
 
-    match idle_timeout {
+    match settings.idle_timeout {
         Some(timeout) if !timeout.is_zero() => nodes::set(&mut keys, &["idle_after"], timeout),
         None if table.dialect != Dialect::Flink => {}
         _ => nodes::set(&mut keys, &["idle_after"], NEVER),
@@ -168,10 +253,5 @@ fn event_time(table: &Table, reading: &Reading, settings: Settings, options: &mu
     for (key, option) in options.remaining("squall.event_time.") {
         nodes::set(&mut keys, &[key], nodes::inferred(option));
     }
-
-    if is_computed {
-        return Some(keys);
-    }
-    options.set("event_time", keys);
-    None
+    keys
 }

@@ -38,6 +38,31 @@ impl Sql {
         self.push(&other.text)
     }
 
+    /// Returns the SQL with double quotes around these words, which are in order.
+    pub fn with_quotes(&self, words: &[Span]) -> Self {
+        let mut quoted = Self::new("", &self.span);
+        let mut start = 0;
+        for end in words.iter().flat_map(|word| [word.start, word.end]) {
+            quoted.append(&self.slice(start..end)).push("\"");
+            start = end;
+        }
+        quoted.append(&self.slice(start..self.text.len()));
+        quoted
+    }
+
+    fn slice(&self, range: Span) -> Self {
+        let cut = |Origin { offset, span }: &Origin| {
+            let start = range.start.max(*offset);
+            let end = range.end.min(offset + span.len());
+            (start < end).then(|| Origin {
+                offset: start - range.start,
+                span: span.start + start - offset..span.start + end - offset,
+            })
+        };
+        let origins = self.origins.iter().filter_map(cut).collect();
+        Self { text: self.text[range].to_owned(), span: self.span.clone(), origins }
+    }
+
     /// Returns the place in the script of a range of the text.
     pub fn place(&self, range: Option<Span>) -> Span {
         range.and_then(|range| span_in_origins(&self.origins, &range)).unwrap_or_else(|| self.span.clone())

@@ -12,7 +12,7 @@ use super::connectors::shape::{KEY_COLUMN, SourceKind, Updates, Writing};
 use super::options::Options;
 use super::queries::{Bolt, Graph};
 use super::settings::{self, Settings};
-use super::sources::{self, Source, Usage, calls_clock};
+use super::sources::{self, Source, calls_clock};
 use super::syntax::ast::{Column, ColumnKind, Script, Table, Word};
 use super::syntax::lexer::tokens;
 use super::text::{Sql, identifier};
@@ -63,16 +63,8 @@ impl<'a> Translator<'a> {
     }
 
     /// Adds the section that a table's options were translated to.
-    fn add_table(&mut self, section: &str, name: &str, table: &Table, mut options: Options<'_>) {
-        // A table that is only read may still have the options of a sink, and the other way around.
-        let mut other = Options::new(&table.options, &table.name.span);
-        if section == "sink" {
-            sources::translate(table, Usage::default(), self.settings, &mut other);
-        } else {
-            connectors::sink(table, &mut other);
-        }
-        options.known.append(&mut other.known);
-        options.finish("option");
+    fn add_table(&mut self, section: &str, name: &str, mut options: Options<'_>) {
+        options.apply_own();
 
         self.root.problems.append(options.problems);
         self.root.warnings.extend(options.warnings.iter().map(|warning| format!("`{name}` {warning}")));
@@ -89,11 +81,10 @@ impl<'a> Translator<'a> {
                 self.root.problems.append(options.problems);
                 continue;
             };
-            self.add_table(if source.kind == SourceKind::Lookup { "table" } else { "spout" }, name, table, options);
+            self.add_table(if source.kind == SourceKind::Lookup { "table" } else { "spout" }, name, options);
 
-            if let Some((columns, time)) = source.columns.as_ref().zip(source.computed_time.clone()) {
-                let timed = Word::new(timed_name(name), &table.name.span);
-                self.add_bolt(&timed, &columns.query(false));
+            if let Some((timed, query, time)) = source.timed_bolt() {
+                self.add_bolt(&timed, &query);
                 self.set_bolt_key(&timed, "event_time", time);
             }
             self.sources.insert(name, source);
@@ -122,11 +113,7 @@ impl<'a> Translator<'a> {
 
         let mut definitions = Vec::new();
         for (name, source) in self.sources.iter().filter(|(name, _)| bolt.tables.contains(**name)) {
-            if source.computed_time.is_some() {
-                definitions.push((*name, select_all(&Word::new(timed_name(name), &bolt.query.span))));
-            } else if let Some(columns) = &source.columns {
-                definitions.push((*name, columns.query(reads_clock && source.kind == SourceKind::Appending)));
-            }
+            definitions.extend(source.definition(reads_clock).map(|definition| (*name, definition)));
         }
         definitions.extend(bolt.inlined.iter().map(|view| (view.name.text.as_str(), view.query.clone())));
 
@@ -154,7 +141,9 @@ impl<'a> Translator<'a> {
                 _ if self.graph.read.contains_key(name.text.as_str()) => {}
                 _ if self.script.view(&name.text).is_some_and(|view| view.is_materialized) => self.add_live_view(name),
                 _ => {
-                    self.root.warnings.push(format!("no result reads or writes `{}`, so it is not checked", name.text));
+                    self.root
+                        .warnings
+                        .push(format!("no result reads or writes `{}`, so it is not fully checked", name.text));
                 }
             }
         }
@@ -164,8 +153,11 @@ impl<'a> Translator<'a> {
             self.set_ttl(&bolt.name, query);
 
             if bolt.is_named_by_text && query.is_stateful() {
-                let message = "this query keeps state, but another INSERT has the same table and input";
-                self.root.refuse(&bolt.name.span, message, "move the query to a view, whose name identifies the state");
+                self.root.warnings.push(format!(
+                    "`{}` is named by its text, because another INSERT has the same table and input, so an edit cannot \
+                     keep its state; move its query to a view",
+                    bolt.name.text
+                ));
             }
         }
     }
@@ -228,6 +220,9 @@ impl<'a> Translator<'a> {
         for (bolt, (query, is_bounded)) in results {
             if query.output().is_updating() {
                 self.deliver_updates(bolt, writing.updates, is_bounded, &mut options);
+                if let Some((insert, keys)) = bolt.insert.zip(group_keys(checked, &bolt.name.text)) {
+                    inserts::refuse_finer_groups(insert, query.output(), keys, &writing, &mut options);
+                }
             }
             inputs.push(self.convert(bolt, query.output(), &writing, &mut options));
         }
@@ -235,7 +230,7 @@ impl<'a> Translator<'a> {
         options.set("input", Vec::from_iter(&inputs));
 
         let suffix = if self.graph.read.contains_key(name) { "-sink" } else { "" };
-        self.add_table("sink", &format!("{name}{suffix}"), &table, options);
+        self.add_table("sink", &format!("{name}{suffix}"), options);
     }
 
     fn deliver_updates(&self, bolt: &Bolt<'_>, updates: Updates, is_bounded: bool, options: &mut Options<'_>) {
@@ -278,9 +273,16 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// Returns the name of the bolt that computes a table's event time.
-fn timed_name(table: &str) -> String {
-    format!("{table}-timed")
+/// Returns the number of keys of the `GROUP BY` without a window whose rows a bolt emits.
+fn group_keys(checked: &[Component], bolt: &str) -> Option<usize> {
+    let component = checked.iter().find(|component| component.id == bolt)?;
+    let Kind::Query { query, .. } = &component.kind else { return None };
+
+    match query.lowered().nodes.iter().rfind(|node| node.keys > 0).map(|node| &node.operator) {
+        Some(Operator::Aggregate(group)) => Some(group.aggregation.keys),
+        None if component.inputs.len() == 1 => group_keys(checked, &component.inputs[0]),
+        _ => None,
+    }
 }
 
 fn select_all(stream: &Word) -> Sql {

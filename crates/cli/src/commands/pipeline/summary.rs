@@ -57,7 +57,16 @@ impl<'a> Summary<'a> {
         let lost: Vec<_> = self.counts.iter().filter(|(it, counts)| it.loses_rejected && counts.rejected > 0).collect();
         let count = lost.iter().map(|(_, counts)| counts.rejected).sum();
         let components: Vec<_> = lost.iter().map(|(it, _)| it.name.clone()).collect();
-        (count > 0).then_some(PipelineError::Rejected { count, components })
+
+        let (ComponentOutline { name, role, .. }, _) = lost.first()?;
+        let remedy = match role {
+            _ if !self.outline.is_script => {
+                format!("add a sink with input = \"{name}.rejected\", or set on_error = \"skip\"")
+            }
+            Role::Bolt => format!("or skip such rows with SET 'squall.bolt.{name}.on_error' = 'skip'"),
+            _ => "insert the rows of TABLE.rejected elsewhere, or give the table 'squall.on_error' = 'skip'".to_owned(),
+        };
+        Some(PipelineError::Rejected { count, components, remedy })
     }
 
     /// Returns `true` if a source has skipped input that disappeared before it was read.

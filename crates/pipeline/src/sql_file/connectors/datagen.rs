@@ -32,6 +32,7 @@ pub(super) fn source(table: &Table, options: &mut Options<'_>) -> Reading {
         } else {
             field.random(declared)
         };
+        let expression = field.with_nulls(expression);
         reading.expressions.extend(expression.map(|expression| (column.name.text.clone(), expression)));
     }
 
@@ -63,6 +64,26 @@ impl Field<'_, '_> {
 
     fn cast(&self, declared: Type) -> String {
         format!("CAST({} AS {declared})", identifier(&self.column.field()))
+    }
+
+    /// Adds a hidden field with random numbers from 0 to 1, and returns its name as SQL.
+    fn chance(&mut self) -> String {
+        let name = format!("{}-chance", self.column.field());
+        self.options.set(&format!("fields.{name}.type"), "float");
+        self.options.set(&format!("fields.{name}.min"), Item::Float(0.0));
+        self.options.set(&format!("fields.{name}.max"), Item::Float(1.0));
+        identifier(&name)
+    }
+
+    /// Applies `null-rate` to the SQL for the column.
+    fn with_nulls(&mut self, expression: Option<String>) -> Option<String> {
+        let share = |text: &str| text.parse::<f64>().ok().filter(|rate| (0.0..=1.0).contains(rate));
+        let Some(rate) = self.options.parsed(&[&self.option("null-rate")], "write a number from 0 to 1", share) else {
+            return expression;
+        };
+
+        let value = expression.unwrap_or_else(|| identifier(&self.column.field()));
+        Some(format!("CASE WHEN {} >= {rate} THEN {value} END", self.chance()))
     }
 
     /// Returns the number of values, if the sequence ends.
@@ -115,11 +136,20 @@ impl Field<'_, '_> {
                     self.set("jitter", past);
                 }
             }
+            DataType::Text if declared.is_time => {
+                self.set("type", "timestamp");
+                return Some(format!("to_char({}, 'HH24:MI:SS')", identifier(&self.column.field())));
+            }
             DataType::Text => {
                 self.uniform("int", Item::Int(0), Item::Int(i64::MAX));
                 let length = self.number("length").or(declared.size).unwrap_or(100);
+                let kept = if self.options.flag(&[&self.option("var-len")]) {
+                    format!("1 + {} % {}", identifier(&self.column.field()), length.max(1))
+                } else {
+                    length.to_string()
+                };
                 return Some(format!(
-                    "left(repeat(md5({}), {}), {length})",
+                    "left(repeat(md5({}), {}), {kept})",
                     self.cast(declared),
                     length.div_ceil(MD5_DIGITS)
                 ));

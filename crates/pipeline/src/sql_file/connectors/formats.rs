@@ -137,6 +137,13 @@ impl Format {
                 let path = if matches!(self.name, "csv" | "parquet") { name.clone() } else { format!("\"{name}\"") };
                 nodes::set(&mut field, &["path"], path);
             }
+            // Rounding could make two keys equal.
+            if declared.has_scale() && !(options.section.get("key").is_some() && table.is_in_key(column)) {
+                nodes::set(&mut field, &["round"], true);
+            }
+            if self.name == "json" && table.dialect == Dialect::RisingWave {
+                nodes::set(&mut field, &["ignore_case"], true);
+            }
             // A deletion has only the key.
             if column.is_required && options.section.get("key").is_none() {
                 nodes::set(&mut field, &["required"], true);
@@ -187,15 +194,43 @@ impl Format {
             options.choice(&[&self.option("encode.decimal-as-plain-number")], &["true"]);
             options.choice(&[&self.option("schema-include")], &["false"]);
             options.choice(&["json.timestamp_format"], &["rfc3339"]);
+            if options.flag(&[&self.option("encode.ignore-null-fields")]) {
+                options.warnings.push("writes null fields, although `encode.ignore-null-fields` is set".to_owned());
+            }
         } else if self.name == "avro" {
             options
                 .copy(&[&self.option("subject"), &self.option("schema-registry.subject")], "schema_registry.subject");
+            warn_of_avro_types(table, options);
         }
 
         let mut writing = Writing::new(table, if self.is_change_log() { Updates::Logged } else { Updates::Refused });
         let times = writing.columns.iter_mut().filter(|column| column.declared.data_type == DataType::Timestamp);
         times.for_each(|column| column.separator = separator.filter(|_| table.dialect == Dialect::Flink));
         writing
+    }
+}
+
+/// Warns of the columns for which the derived schema differs from the table.
+fn warn_of_avro_types(table: &Table, options: &mut Options<'_>) {
+    let mut differences = Vec::new();
+    for (column, declared) in table.physical() {
+        let written = match (declared.data_type, declared.size) {
+            (DataType::Int, Some(..=32)) => Some("long"),
+            (DataType::Timestamp, Some(..=3)) => Some("timestamp-micros"),
+            _ => declared.is_time.then_some("string"),
+        };
+        let words = Vec::from_iter(column.is_required.then_some("optional").into_iter().chain(written));
+        if !words.is_empty() {
+            differences.push(format!("`{}` as {}", column.name.text, words.join(" ")));
+        }
+    }
+
+    if !differences.is_empty() && table.option("squall.schema_file").is_none() {
+        options.warnings.push(format!(
+            "registers an Avro schema with {}; if readers need the declared types, name an .avsc file in \
+             'squall.schema_file'",
+            differences.join(", ")
+        ));
     }
 }
 

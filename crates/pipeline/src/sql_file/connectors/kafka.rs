@@ -15,7 +15,7 @@ const KEY_FIELDS: [&str; 3] = ["key.fields", "primary_key", "sink.key_field"];
 /// The layout of the messages' keys.
 struct Key<'t> {
     columns: Vec<&'t Column>,
-    is_json: bool,
+    format: &'static str,
     /// The prefix that the columns have in the table, but not in the key.
     prefix: String,
     /// Whether the value repeats the key's columns.
@@ -25,8 +25,11 @@ struct Key<'t> {
 impl<'t> Key<'t> {
     fn new(table: &'t Table, formats: &[&'static str], options: &mut Options<'_>) -> Self {
         let columns = shape::key(table, &KEY_FIELDS, options);
-        let default = if table.dialect == Dialect::Arroyo { "raw" } else { "json" };
-        let format = options.choice(&["key.format"], formats).unwrap_or(default);
+        let default = if table.option("sink.key_field").is_some() { "raw" } else { "json" };
+        let help =
+            format!("use one of: {}; only upsert-kafka reads Avro keys, and no sink writes them", formats.join(", "));
+        let find = |text: &str| formats.iter().copied().find(|format| format.eq_ignore_ascii_case(text));
+        let format = options.parsed(&["key.format"], &help, find).unwrap_or(default);
 
         // Flink's raw format encodes a number in binary.
         let is_string = |column: &Column| match column.kind {
@@ -45,7 +48,7 @@ impl<'t> Key<'t> {
 
         Self {
             columns,
-            is_json: format == "json",
+            format,
             prefix: options.text(&["key.fields-prefix"]).map(|prefix| prefix.text.clone()).unwrap_or_default(),
             is_in_value: options.choice(&["value.fields-include"], &["ALL", "EXCEPT_KEY"]) != Some("EXCEPT_KEY"),
         }
@@ -73,15 +76,23 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
         if table.key.is_empty() {
             shape::refuse_missing_key(table, options);
         }
-        if format.name == "csv" {
+        if let ([column], "raw", false) = (&key.columns[..], key.format, format.is_change_log())
+            && let ColumnKind::Physical(declared) = column.kind
+        {
+            // The decoder would parse the key of a declared field as JSON.
+            options.set("key", vec![KEY_COLUMN]);
+            options.set("key_column", KEY_COLUMN);
+            options.set("key_type", declared.to_string());
+            reading.expressions.insert(column.name.text.clone(), identifier(KEY_COLUMN));
+            fields.retain(|(column, _)| !key.is_only_in_key(column));
+        } else if format.name == "csv" {
             options.choice(&["value.fields-include"], &["ALL"]);
         }
-        options.unsupported("key.fields-prefix", "name the columns as the message's key does");
     } else {
         for (column, declared) in fields.extract_if(.., |(column, _)| key.is_only_in_key(column)) {
             let name = &column.name.text;
             let mut value = identifier(KEY_COLUMN);
-            if key.is_json {
+            if key.format == "json" {
                 let member = literal(name.strip_prefix(&key.prefix).unwrap_or(name));
                 value = format!("CAST({value}::json ->> {member} AS {declared})");
             } else {
@@ -93,6 +104,9 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
     }
 
     format.decode(table, &fields, false, options);
+    if is_updating && key.format != "raw" && !key.prefix.is_empty() {
+        strip_key_prefix(table, &key, options);
+    }
 
     // One policy covers the key and the value.
     let skips = options.section.get("on_error").is_some_and(|policy| policy.as_text() == Some("skip"));
@@ -102,6 +116,24 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
 
     table.columns.iter().for_each(|column| read_metadata(column, &mut reading, options));
     reading
+}
+
+/// Makes the fields of an upsert's key read the names without their prefix.
+fn strip_key_prefix(table: &Table, key: &Key<'_>, options: &mut Options<'_>) {
+    if key.is_in_value {
+        return options.unsupported("key.fields-prefix", "set 'value.fields-include' = 'EXCEPT_KEY'");
+    }
+
+    for (column, declared) in table.physical().filter(|(column, _)| key.is_only_in_key(column)) {
+        let name = column.name.text.strip_prefix(&key.prefix).unwrap_or(&column.name.text);
+        options.set(&format!("fields.{}.path", column.field()), name);
+
+        // The decoder also reads that path in the value, before the key replaces the result.
+        if table.physical().any(|(other, its)| other.name.text == name && its.data_type != declared.data_type) {
+            let message = format!("`{name}` has different types in the key and in the value");
+            options.refuse(&column.name.span, message, "declare both as STRING, and cast them in the query");
+        }
+    }
 }
 
 /// Writes the offsets at which the source starts and ends.
@@ -178,7 +210,11 @@ fn read_metadata(column: &Column, reading: &mut Reading, options: &mut Options<'
 pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) -> Writing {
     connect(options);
     options.copy(&COMPRESSION, "compression");
-    options.choice(&["sink.partitioner"], &["default"]);
+    if options.choice(&["sink.partitioner"], &["default", "fixed", "round-robin"]).is_some_and(|it| it != "default") {
+        options
+            .warnings
+            .push("ignores `sink.partitioner`; set 'key.fields' to keep related rows in one partition".to_owned());
+    }
 
     let guarantees = ["at-least-once", "exactly-once", "none", "at_least_once", "exactly_once"];
     let guarantee = options.choice(&["sink.delivery-guarantee", "sink.semantic", "sink.commit_mode"], &guarantees);
@@ -197,7 +233,7 @@ pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) ->
 
     // The sink itself writes only a key of several columns as an object.
     writing.key = key.columns.iter().map(|column| column.name.text.clone()).collect();
-    if key.is_json && !key.columns.is_empty() && (key.columns.len() == 1 || !key.prefix.is_empty()) {
+    if key.format == "json" && !key.columns.is_empty() && (key.columns.len() == 1 || !key.prefix.is_empty()) {
         if format.is_change_log() {
             options.unsupported("key.fields-prefix", "remove it");
             options.warnings.push("writes its key as plain text, and not as a JSON object".to_owned());

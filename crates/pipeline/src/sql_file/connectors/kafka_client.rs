@@ -3,18 +3,20 @@
 use crate::sql_file::nodes;
 use crate::sql_file::options::Options;
 use crate::sql_file::syntax::ast::Word;
+use crate::sql_file::topics::MAX_TOPICS;
 
 pub(super) const GROUP: [&str; 2] = ["properties.group.id", "source.group_id"];
 pub(super) const OFFSET_RESET: &str = "properties.auto.offset.reset";
 pub(super) const COMPRESSION: [&str; 2] = ["properties.compression.type", "properties.compression.codec"];
 
 /// The options that only tune another client, or that Squall controls itself.
-const TUNING: [&str; 9] = [
+const TUNING: [&str; 10] = [
     "properties.auto.commit.interval.ms",
     "properties.buffer.memory",
     "properties.enable.auto.commit",
     "properties.fetch.max.wait.ms",
     "properties.max.poll.records",
+    "properties.ssl.truststore.password",
     "properties.zookeeper.connect",
     "scan.topic-partition-discovery.interval",
     "sink.buffer-flush.*",
@@ -31,7 +33,8 @@ pub(super) fn connect(options: &mut Options<'_>) {
     let help = "create a table for each topic, and combine them with UNION ALL";
     let topic = options.require(&["topic"]);
     if topic.text.contains(';') {
-        options.refuse(&topic.span, "a table has only one topic", help);
+        let message = format!("only a source without a key can list topics, and a file can list {MAX_TOPICS}");
+        options.refuse(&topic.span, message, help);
     }
     options.unsupported("topic-pattern", help);
     options.set("topic", &topic);
@@ -57,6 +60,14 @@ fn secure(options: &mut Options<'_>) {
         options.copy(&["properties.ssl.ca.location"], "tls.ca_file");
     }
     options.unsupported("properties.ssl.truststore.location", "name a PEM file in 'properties.ssl.ca.location'");
+
+    // The Java client takes an empty value for `none`.
+    if let Some(algorithm) =
+        options.choice(&["properties.ssl.endpoint.identification.algorithm"], &["https", "none", ""])
+    {
+        let path = ["properties", "ssl.endpoint.identification.algorithm"];
+        nodes::set(&mut options.section, &path, if algorithm.is_empty() { "none" } else { algorithm });
+    }
 
     options.choice(&["auth.type"], &["none", "sasl"]);
     let mechanisms = ["properties.sasl.mechanism", "auth.mechanism"];

@@ -37,7 +37,8 @@ fn connector(table: &Table, options: &mut Options<'_>) -> Option<&'static str> {
 
 /// Writes the section that reads a table. `is_temporal` tells whether a query joins it with `FOR SYSTEM_TIME`.
 pub(super) fn source(table: &Table, is_temporal: bool, options: &mut Options<'_>) -> Option<Reading> {
-    let reading = match connector(table, options)? {
+    let connector = connector(table, options)?;
+    let reading = match connector {
         name @ ("kafka" | "upsert-kafka") => kafka::source(table, name == "upsert-kafka", options),
         "filesystem" => files::source(table, options),
         "jdbc" | "postgres" => postgres::lookup(table, is_temporal, options),
@@ -50,7 +51,13 @@ pub(super) fn source(table: &Table, is_temporal: bool, options: &mut Options<'_>
     };
 
     options.choice(&["type"], &["source"]);
-    options.copy_number(&["scan.parallelism"], "parallelism");
+    options.ignore(&["scan.watermark.alignment.*", "scan.watermark.emit.strategy"]);
+    if matches!(connector, "datagen" | "jdbc" | "postgres" | "postgres-cdc") {
+        // These have one reader.
+        options.ignore(&["scan.parallelism"]);
+    } else {
+        options.copy_number(&["scan.parallelism"], "parallelism");
+    }
     Some(reading)
 }
 
@@ -88,7 +95,9 @@ pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Option<Writing> 
 
 fn print(table: &Table, options: &mut Options<'_>) -> Writing {
     options.set("type", "stdout");
-    options.choice(&["standard-error"], &["false"]);
+    if options.flag(&["standard-error"]) {
+        options.warnings.push("prints to standard output, and not to standard error".to_owned());
+    }
     options.choice(&["format"], &["json"]);
 
     let label = options.text(&["print-identifier"]).map(|label| label.text.clone());

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use squall::DataType;
+
 use super::shape::{self, Reading, SourceKind, Updates, Writing};
 use crate::sql_file::options::Options;
 use crate::sql_file::syntax::ast::{Dialect, Table, Word};
@@ -23,9 +25,11 @@ const JDBC_TUNING: [&str; 9] = [
     "sink.buffer-flush.*",
     "sink.max-retries",
 ];
-const CDC_TUNING: [&str; 6] = [
+const CDC_TUNING: [&str; 8] = [
     "changelog-mode",
     "connect.*",
+    "debezium.decimal.handling.mode",
+    "debezium.plugin.name",
     "decoding.plugin.name",
     "heartbeat.interval.ms",
     "scan.incremental.*",
@@ -147,7 +151,14 @@ pub(super) fn lookup(table: &Table, is_temporal: bool, options: &mut Options<'_>
     let mut columns = Vec::new();
     for (column, declared) in table.physical() {
         options.set(&format!("fields.{}", column.field()), declared.to_string());
-        columns.push(format!("{} AS {}", identifier(&folded(table, &column.name.text)), identifier(&column.field())));
+
+        let mut value = identifier(&folded(table, &column.name.text));
+        let item = declared.data_type.item().unwrap_or(declared.data_type);
+        if matches!(item, DataType::Decimal { .. }) && !table.is_in_key(column) {
+            // The server rounds to the declared scale.
+            value = format!("CAST({value} AS {declared})");
+        }
+        columns.push(format!("{value} AS {}", identifier(&column.field())));
     }
     let from = Vec::from_iter(name.text.split('.').map(identifier)).join(".");
     options.set("query", format!("SELECT {} FROM {from}", columns.join(", ")));
@@ -183,6 +194,9 @@ pub(super) fn changes(table: &Table, options: &mut Options<'_>) -> Reading {
     for (column, declared) in table.physical() {
         let field = column.field();
         options.set(&format!("fields.{field}.type"), declared.to_string());
+        if declared.has_scale() && !table.is_in_key(column) {
+            options.set(&format!("fields.{field}.round"), true);
+        }
         if field != column.name.text {
             options.set(&format!("fields.{field}.path"), &column.name);
         }
@@ -191,12 +205,17 @@ pub(super) fn changes(table: &Table, options: &mut Options<'_>) -> Reading {
 
     // Flink needs a slot for each table, but the tables of one database share a slot here. Choosing one of the names
     // would change the slot when an edit adds or removes a table.
-    if options.get(&["slot.name", "debezium.slot.name"]).is_some() {
+    if options.get(&["slot.name"]).or(options.get(&["debezium.slot.name"])).is_some() {
         let warning = "uses the pipeline's own replication slot, and not `slot.name`; 'squall.slot' renames that slot";
         options.warnings.push(warning.to_owned());
     }
     options.copy(&["debezium.publication.name", "publication.name"], "publication");
-    options.choice(&["scan.startup.mode", "debezium.snapshot.mode"], &["initial"]);
+    options.choice(&["debezium.publication.autocreate.mode"], &["filtered", "all_tables"]);
+
+    let help = "remove it, and filter old rows with WHERE; the source always starts with a snapshot";
+    options.parsed(&["scan.startup.mode", "debezium.snapshot.mode"], help, |it| {
+        it.eq_ignore_ascii_case("initial").then_some(())
+    });
     options.ignore(&CDC_TUNING);
 
     Reading { kind: SourceKind::Updating, ..Reading::default() }

@@ -27,6 +27,10 @@ impl Script {
         self.views.iter().find(|view| view.name.is(name))
     }
 
+    pub fn is_for_flink(&self) -> bool {
+        self.tables.iter().all(|table| table.dialect == Dialect::Flink)
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &Word> {
         self.tables.iter().map(|table| &table.name).chain(self.views.iter().map(|view| &view.name))
     }
@@ -102,6 +106,10 @@ impl Table {
         self.options.iter().find(|option| option.key.text == key)
     }
 
+    pub fn is_in_key(&self, column: &Column) -> bool {
+        self.key.iter().any(|name| name.is(&column.name.text))
+    }
+
     /// Returns the columns that records hold.
     pub fn physical(&self) -> impl Iterator<Item = (&Column, Type)> {
         self.columns.iter().filter_map(|column| match column.kind {
@@ -155,11 +163,20 @@ pub(crate) struct Type {
     /// The bits of an integer, the length of a string, or the fractional digits of a timestamp.
     pub size: Option<u32>,
     pub has_zone: bool,
+    /// Whether the type is `TIME`, which is held as text.
+    pub is_time: bool,
+}
+
+impl Type {
+    /// Returns `true` if the type or one of its parts is a decimal with a fixed scale.
+    pub fn has_scale(self) -> bool {
+        self.to_string().contains("decimal(")
+    }
 }
 
 impl From<DataType> for Type {
     fn from(data_type: DataType) -> Self {
-        Self { data_type, size: None, has_zone: false }
+        Self { data_type, size: None, has_zone: false, is_time: false }
     }
 }
 

@@ -212,7 +212,7 @@ impl Cursor<'_> {
                 return self.refuse(&name.span, format!("unknown type `{}`", name.text), help);
             }
         };
-        Some(Type { data_type, size, has_zone })
+        Some(Type { data_type, size, has_zone, is_time: name.is("time") })
     }
 }
 

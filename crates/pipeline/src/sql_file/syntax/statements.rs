@@ -218,6 +218,8 @@ impl Cursor<'_> {
                 table.columns.push(self.included()?);
             } else if self.accept("FORMAT") {
                 self.format(&mut table)?;
+            } else if self.accept("ROW FORMAT") {
+                self.row_format(&mut table)?;
             } else if self.accept("LIKE") {
                 self.like(script, &mut table)?;
             } else if self.accept("FROM") {
@@ -268,6 +270,24 @@ impl Cursor<'_> {
         if self.accept("KEY ENCODE") {
             table.options.push(Property::implied("key.format", self.name()?));
         }
+        Some(())
+    }
+
+    /// Reads RisingWave's older form of `FORMAT`, such as `ROW FORMAT UPSERT_JSON`.
+    fn row_format(&mut self, table: &mut Table) -> Option<()> {
+        let Word { text, span } = self.name()?;
+        let (format, encoding) = text.split_once('_').unwrap_or(("PLAIN", &text));
+        if !encoding.eq_ignore_ascii_case("JSON") {
+            return self.refuse(
+                &span,
+                "ROW FORMAT is supported only for JSON",
+                "write FORMAT ... ENCODE ... (options)",
+            );
+        }
+
+        table.dialect = Dialect::RisingWave;
+        table.options.push(Property::implied("FORMAT", Word::new(format, &span)));
+        table.options.push(Property::implied("ENCODE", Word::new(encoding, &span)));
         Some(())
     }
 

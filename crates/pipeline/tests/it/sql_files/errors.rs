@@ -59,7 +59,9 @@ fn statements_are_checked() {
         ("INSERT INTO §o SELECT * FROM s", "has 4 columns, but `o` takes 2"),
         ("INSERT INTO §o SELECT n, k FROM s", "column 1 of the query has type int"),
         ("INSERT INTO §o SELECT k, count(*) FROM s GROUP BY k", "only appends"),
-        ("INSERT INTO o SELECT k, n FROM s; INSERT INTO §o SELECT DISTINCT k, n FROM s", "keeps state"),
+        ("SELECT k AS Name, n Total, §nope AS Other FROM s", "nope"),
+        ("CREATE TABLE u (a INT) WITH ('connector' = §'nope', 'x' = '1'); SELECT k FROM s", "unsupported value `nope`"),
+        ("CREATE TABLE u WITH ('topic' = §'a;b') LIKE s; INSERT INTO u SELECT k, n, ts FROM s", "can list topics"),
         ("INSERT INTO o SELECT k, n FROM s §INSERT INTO o SELECT k, m FROM s", "expected `;`"),
         ("§INSERT OVERWRITE o SELECT k, n FROM s", "not supported"),
         ("SELECT * FROM s §/*+ OPTIONS('topic' = 'x') */", "hint OPTIONS"),
@@ -71,6 +73,27 @@ fn statements_are_checked() {
         ("", "no result"),
     ] {
         assert_refused(&format!("{tables}{statements}"), cause);
+    }
+}
+
+#[test]
+fn groups_must_not_share_the_key_of_their_table() {
+    let tables = topic("", "") + &format!("CREATE TABLE o (k STRING PRIMARY KEY, n INT) WITH ({JDBC});");
+    let query = "SELECT k, sum(n) FROM s GROUP BY k, ts";
+
+    assert_refused(&format!("{tables} INSERT INTO §o {query}"), "groups by more than the key");
+    assert_refused(&format!("{tables} CREATE VIEW v AS {query}; INSERT INTO §o SELECT * FROM v"), "groups by more");
+}
+
+#[test]
+fn advice_is_written_for_scripts() {
+    for (format, query, advice) in [
+        ("'json'", "SELECT count(*) FROM s GROUP BY TUMBLE(ts, INTERVAL '1' DAY)", "add a WATERMARK"),
+        ("'avro'", "SELECT k FROM s", "'squall.schema_file'"),
+        ("'json', 'key.format' = 'avro-confluent'", "SELECT k FROM s", "only upsert-kafka reads Avro keys"),
+    ] {
+        let shown = parse(&(topic("", "").replace("'json'", format) + query)).err().unwrap().to_string();
+        assert!(shown.contains(advice), "{shown}");
     }
 }
 

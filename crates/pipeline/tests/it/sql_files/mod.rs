@@ -3,7 +3,9 @@
 mod errors;
 mod results;
 mod secrets;
+mod servers;
 mod translation;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::path::Path;

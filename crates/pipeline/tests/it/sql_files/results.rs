@@ -4,11 +4,11 @@ use std::fs;
 
 use super::valid;
 
-const CSV_IN: &str = "WITH ('connector' = 'filesystem', 'path' = 'file://FOLDER/in', 'format' = 'csv')";
-const CSV_OUT: &str = "WITH ('connector' = 'filesystem', 'path' = 'FOLDER/out', 'format' = 'csv')";
+pub(super) const CSV_IN: &str = "WITH ('connector' = 'filesystem', 'path' = 'file://FOLDER/in', 'format' = 'csv')";
+pub(super) const CSV_OUT: &str = "WITH ('connector' = 'filesystem', 'path' = 'FOLDER/out', 'format' = 'csv')";
 
 /// Runs a script with `input` in a subfolder of `in`, and returns the sorted lines in `out`.
-fn run(script: &str, input: &str) -> Vec<String> {
+pub(super) fn run(script: &str, input: &str) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir_all(folder.path().join("in/day")).unwrap();
     fs::write(folder.path().join("in/day/part-0"), input).unwrap();
@@ -108,4 +108,64 @@ fn a_view_passes_on_arrival_times_and_versions() {
 
     let sorted = "INSERT INTO o SELECT n, n * 2 FROM s WHERE n < 10 ORDER BY ts";
     assert_eq!(run(&format!("{tables}{sorted}"), input), ["1,2", "2,4"]);
+}
+
+#[test]
+fn decimals_are_rounded_to_their_scale() {
+    let long = format!("-1.005{}1", "0".repeat(50));
+    for (format, input, expected) in [
+        (
+            "csv",
+            format!("0.30000000000000004\n19.999\n-0.005\n-0.004\n1e-50\n{long}\n99.995\n1e50\n"),
+            "-0.01 -1.01 0.00 0.00 0.30 20.00",
+        ),
+        ("json", "{\"a\":1.005}\n{\"a\":\"2.994\"}\n".to_owned(), "1.01 2.99"),
+    ] {
+        let source = CSV_IN.replace("'csv'", &format!("'{format}', '{format}.ignore-parse-errors' = 'true'"));
+        let script = format!("CREATE TABLE s (a DECIMAL(4, 2)) {source}; CREATE TABLE o {CSV_OUT} AS SELECT a FROM s");
+        assert_eq!(run(&script, &input).join(" "), expected);
+    }
+}
+
+#[test]
+fn an_unused_computed_column_rejects_no_row() {
+    let script = format!(
+        "CREATE TABLE s (n INT, unit AS 6 / n, ts AS TO_TIMESTAMP_LTZ(n, 3), y AS YEAR(now()), WATERMARK FOR ts AS ts) {CSV_IN};
+         CREATE TABLE o (n INT) {CSV_OUT};
+         INSERT INTO o SELECT n FROM s WHERE y > 2000; INSERT INTO o SELECT unit FROM s WHERE n > 0"
+    );
+    assert_eq!(run(&script, "0\n2\n"), ["0", "2", "3"]);
+}
+
+#[test]
+fn aliases_keep_their_case_for_flink() {
+    let script = format!(
+        "CREATE TABLE s (userId INT) {CSV_IN};
+         CREATE VIEW MyView AS SELECT DISTINCT userId UserKey, CAST(userId AS BIGINT) AS Wide, userId IS NOT NULL,
+           userId IS DISTINCT FROM 2 AS IsOther, CASE WHEN TRUE THEN 1 END FROM s AS T;
+         CREATE TABLE o {} AS SELECT `UserKey`, V.WIDE, isother FROM `MyView` V",
+        CSV_OUT.replace("csv", "json")
+    );
+    assert_eq!(run(&script, "1\n"), [r#"{"UserKey":1,"Wide":1,"IsOther":true}"#]);
+}
+
+#[test]
+fn risingwave_prefers_the_exact_key_and_accepts_any_case() {
+    let script = format!(
+        "CREATE TABLE s (userid INT) WITH (connector = 'filesystem', path = 'FOLDER/in') ROW FORMAT JSON;
+         CREATE TABLE o {CSV_OUT} AS SELECT userid, count(*) FROM s GROUP BY 1"
+    );
+    let records = [r#"{"userId":1}"#, r#"{"userid":2,"USERID":9}"#, r#"{"USERID":9,"userid":3}"#];
+    assert_eq!(run(&script, &records.map(|it| format!("{it}\n").repeat(20)).concat()), ["1,20", "2,20", "3,20"]);
+}
+
+#[test]
+fn datagen_makes_times_nulls_and_varying_lengths() {
+    let script = format!(
+        "CREATE TABLE g (t TIME, n INT, s VARCHAR(3)) WITH ('connector' = 'datagen', 'number-of-rows' = '400',
+           'scan.parallelism' = '2', 'fields.n.null-rate' = '0.25', 'fields.s.var-len' = 'true');
+         CREATE TABLE o {CSV_OUT} AS SELECT count(*), bool_and(t LIKE '__:__:__'), count(n) BETWEEN 260 AND 340,
+           min(length(s)), max(length(s)) FROM g"
+    );
+    assert_eq!(run(&script, ""), ["400,true,true,1,3"]);
 }

@@ -14,8 +14,9 @@ fn script() -> String {
          CREATE TABLE o (k STRING) WITH ({JDBC}, 'username' = 'a&b', 'password' =
            'hunter''3$${{');
          CREATE TABLE p WITH ('url' = 'jdbc:postgresql://127.0.0.1:1/db?password=hunter4') LIKE o;
-         CREATE TABLE unused (k STRING) WITH ('avro-confluent.basic-auth.user-info' = 'me:hunter5',
-           'uri' = 'db://me:hunter6@127.0.0.1:1');
+         CREATE TABLE unused (k STRING) WITH ('connector' = 'kafka', 'format' = 'avro-confluent',
+           'avro-confluent.basic-auth.user-info' = 'me:hunter5', 'avro-confluent.url' = 'http://me:hunter6@127.0.0.1:1');
+         -- 'pasword' = 'hunter8'
          INSERT INTO o SELECT k /* password = hunter7 */ FROM s WHERE token = 'shown';
          INSERT INTO p SELECT k FROM s;",
         topic("token STRING", login)
@@ -57,4 +58,27 @@ fn a_master_reads_only_submitted_files() {
 
     let invalid = submit(&format!("SET 'pipeline.name' = 'a'; {table} SELECT * FROM s")).err().unwrap();
     assert!(matches!(invalid.problems(), [only] if only.message.contains("outside the submitted")), "{invalid}");
+}
+
+#[test]
+fn the_value_of_an_unknown_option_is_neither_shown_nor_stored() {
+    let unused = |options: &str| format!("{}CREATE TABLE u (a INT) WITH ({options}); SELECT k FROM s", topic("", ""));
+    let used = |option: &str| topic("", option) + "SELECT k FROM s";
+
+    for (script, cause) in [
+        (used("'pasword' = 'hunter'"), "unknown option `pasword`"),
+        (used("'login' = 'hunter'"), "unknown option `login`"),
+        (used("'properties.login' = 'hunter'"), "`login`"),
+        (used("'squall.login' = 'hunter'"), "`login`"),
+        (used("'login' = 'hunter' 'a' = 'b'"), "syntax error"),
+        (used("") + "; SET 'login' = 'hunter'", "unknown setting `login`"),
+        (unused(&format!("{JDBC}, 'login' = 'hunter'")), "unknown option `login`"),
+        (unused("'login' = 'hunter'"), "no connector"),
+    ] {
+        let shown = parse(&script).err().unwrap().to_string();
+        assert!(shown.contains(cause) && !shown.contains("hunter"), "{shown}");
+    }
+
+    let script = unused("'connector' = 'kafka', 'properties.login' = 'hunter'");
+    assert_eq!(Vec::from_iter(compile(&script).literals.ranges.iter().map(|it| &script[it.clone()])), ["'hunter'"]);
 }

@@ -49,7 +49,7 @@ fn settings_apply_where_they_have_an_effect() {
     let table = topic("WATERMARK FOR ts AS ts", "'squall.rate' = '5', 'squall.tag' = '7'");
     let queries = format!(
         "CREATE VIEW v AS SELECT k FROM s; CREATE TABLE o (k STRING PRIMARY KEY, rowCount INT) WITH ({JDBC});
-         INSERT INTO o SELECT k, count(*) AS rowCount FROM v GROUP BY k"
+         INSERT INTO o SELECT k, count(*) AS rowcount FROM v GROUP BY k"
     );
 
     let script = format!("{settings}{table}{queries}");
@@ -170,4 +170,32 @@ fn risingwave_has_sources_sinks_and_materialized_views() {
     );
     assert_eq!(Vec::from_iter(compile(script).deployment.secrets), ["db"]);
     assert_eq!(valid(script).outline().warnings, [""; 0]);
+}
+
+#[test]
+fn harmless_options_are_accepted() {
+    let options = "'scan.watermark.alignment.group' = 'a', 'properties.ssl.truststore.password' = 'p',
+        'properties.ssl.endpoint.identification.algorithm' = ''";
+    assert_document(
+        &(topic("", options) + "SELECT k FROM s"),
+        &["identification.algorithm", "!truststore", "!alignment"],
+    );
+
+    let cdc =
+        "CREATE TABLE t (k INT PRIMARY KEY) WITH ('connector' = 'postgres-cdc', 'hostname' = '127.0.0.1', 'port' = '1',
+        'username' = 'u', 'database-name' = 'd', 'table-name' = 't', 'slot.name' = 'a', 'debezium.slot.name' = 'b',
+        'debezium.plugin.name' = 'pgoutput', 'debezium.decimal.handling.mode' = 'string',
+        'debezium.publication.autocreate.mode' = 'filtered'); SELECT k FROM t";
+    assert_document(cdc, &["type = postgres-cdc", "!slot ="]);
+}
+
+#[test]
+fn a_topic_with_raw_keys_can_be_joined_by_time() {
+    let rates = format!(
+        "CREATE TABLE r (k STRING PRIMARY KEY, v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts)
+         WITH ({}, 'key.format' = 'raw', 'value.format' = 'json');
+         SELECT n, v FROM s JOIN r FOR SYSTEM_TIME AS OF s.ts ON r.k = s.k",
+        KAFKA.replace("'kafka'", "'upsert-kafka'")
+    );
+    assert_document(&(topic("WATERMARK FOR ts AS ts", "") + &rates), &["key = [message-key]"]);
 }

@@ -1,0 +1,100 @@
+//! Runs scripts against Kafka and PostgreSQL.
+
+use squall_test_servers::{Kafka, Postgres, wait_for};
+
+use super::results::{CSV_IN, CSV_OUT, run};
+use super::valid;
+
+#[test]
+fn topics_are_read_as_in_flink_and_arroyo() {
+    let kafka = Kafka::start();
+    for (topic, messages) in [
+        ("raw", "a={\"id\":1}\n\"a\"={\"id\":2}\n{}={\"id\":3}\nb={\"id\":4}\nb=\na={\"id\":5}\n"),
+        ("as.json", "{\"id\":1}={\"id\":10}\n{\"id\":1}={\"id\":20}\n"),
+        ("out", ""),
+    ] {
+        kafka.create_topic(topic, 1);
+        kafka.kcat(&["-P", "-Z", "-K", "=", "-t", topic], messages);
+    }
+
+    let common = format!("'properties.bootstrap.servers' = '{}', 'format' = 'json'", kafka.brokers());
+    let bounded = format!("{common}, 'scan.bounded.mode' = 'latest-offset'");
+    let read = |columns: &str, options: &str, query: &str| {
+        run(&format!("CREATE TABLE t ({columns}) WITH ({bounded}, {options}); CREATE TABLE o {CSV_OUT} AS {query}"), "")
+    };
+
+    let upserts = "'connector' = 'upsert-kafka', 'key.fields-prefix' = 'k_', 'value.fields-include' = 'EXCEPT_KEY'";
+    let raw = format!("{upserts}, 'topic' = 'raw', 'key.format' = 'raw'");
+    assert_eq!(read("k_id STRING PRIMARY KEY, id INT", &raw, "SELECT * FROM t"), [r#""""a""",2"#, "a,5", "{},3"]);
+
+    let json = format!("{upserts}, 'topic' = 'as.json', 'key.format' = 'json'");
+    assert_eq!(read("k_id INT PRIMARY KEY, id INT", &json, "SELECT * FROM t"), ["1,20"]);
+
+    let both = "'connector' = 'kafka', 'topic' = 'raw;as.json'";
+    let sums = read("id INT, topic STRING METADATA", both, "SELECT topic, sum(id) FROM t GROUP BY topic");
+    assert_eq!(sums, ["as.json,30", "raw,15"]);
+
+    // Each row is in two windows of the first query, and in three of the second.
+    let insert = |size: u32| {
+        format!(
+            "INSERT INTO metrics SELECT window.end, {size}, total FROM (SELECT sum(id) AS total,
+               hop(interval '1 minute', '{size} minute') AS window FROM big GROUP BY window);"
+        )
+    };
+    let arroyo = format!(
+        "CREATE TABLE events (id INT PRIMARY KEY)
+           WITH ({bounded}, connector = 'kafka', topic = 'raw', type = 'source', 'source.offset' = 'earliest');
+         CREATE TABLE metrics (time TIMESTAMP, size INT, total INT) WITH ({common}, connector = 'kafka', topic = 'out', type = 'sink');
+         CREATE VIEW big AS SELECT * FROM events WHERE id > 3;
+         CREATE TABLE o {CSV_OUT} AS SELECT * FROM big; {}{}", insert(2), insert(3)
+    );
+    assert_eq!(run(&arroyo, ""), ["4", "5"]);
+
+    let totals = "SELECT size, sum(total) FROM t GROUP BY size";
+    assert_eq!(read("size INT, total INT", "'connector' = 'kafka', 'topic' = 'out'", totals), ["2,18", "3,27"]);
+}
+
+#[test]
+fn postgres_tables_round_decimals_and_take_the_chosen_group() {
+    let postgres = Postgres::start();
+    postgres.psql(
+        "CREATE TABLE rates (k int PRIMARY KEY, r numeric, l numeric[]); INSERT INTO rates VALUES (1, 1.005, '{0.999,NULL}');
+         CREATE TABLE copy (LIKE rates INCLUDING ALL); CREATE TABLE latest (k int PRIMARY KEY, total int)",
+    );
+    let table = |name: &str, columns: &str, connector: &str| {
+        format!(
+            "CREATE TABLE {name} (k INT PRIMARY KEY, {columns})
+             WITH ('connector' = '{connector}', 'url' = '{}', 'table-name' = '{name}');",
+            postgres.url()
+        )
+    };
+    let decimals = "r DECIMAL(5, 2), l ARRAY<DECIMAL(5, 2)>";
+
+    let script = format!(
+        "CREATE TABLE s (k INT, day INT, v INT) {CSV_IN}; {}{}
+         CREATE TABLE o {CSV_OUT} AS SELECT DISTINCT r, l[1] FROM s JOIN rates USING (k);
+         INSERT INTO latest SELECT DISTINCT ON (k) k, sum(v) FROM s GROUP BY k, day ORDER BY k, day DESC",
+        table("rates", decimals, "jdbc"),
+        table("latest", "total INT", "jdbc")
+    );
+    assert_eq!(run(&script, "1,1,10\n1,3,20\n1,2,30\n"), ["1.01,1.00"]);
+    assert_eq!(postgres.psql("SELECT * FROM latest"), "1|20");
+
+    let tables = table("rates", decimals, "postgres-cdc") + &table("copy", decimals, "jdbc");
+    let topology = valid(&(tables + "INSERT INTO copy SELECT * FROM rates")).local(2, false).unwrap().build().unwrap();
+    let runner = squall::Runner::new(topology).without_signals();
+    let stopper = runner.stopper();
+    let running = std::thread::spawn(move || runner.run().unwrap());
+
+    let await_row = |expected: &str| {
+        let read = || postgres.psql("SELECT r::float8, l::float8[] FROM copy");
+        wait_for(expected, || Some(read()).filter(|found| found != expected).map_or(Ok(()), Err));
+    };
+
+    await_row("1.01|{1,NULL}");
+    postgres.psql("UPDATE rates SET r = -2 / 3::numeric(60, 50)");
+    await_row("-0.67|{1,NULL}");
+
+    stopper.stop();
+    assert!(running.join().unwrap().is_success());
+}
