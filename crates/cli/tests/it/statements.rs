@@ -20,6 +20,7 @@ fn views_can_be_read_listed_described_and_explained() {
         ("SELECT sum(n) FROM TUMBLE(big, at, INTERVAL '1 day') GROUP BY window_start ORDER BY 1", "sum\n2\n4\n"),
         ("CREATE OR REPLACE VIEW big AS SELECT * FROM 'sales.csv'; SELECT max(total) FROM sums", "max\n5\n"),
         ("DROP VIEW sums; DROP VIEW IF EXISTS sums; SHOW TABLES", "name,kind\nbig,view\n'sales.csv',file\n"),
+        ("SHOW VIEWS", "name,kind\nbig,view\nsums,view\n"),
         ("DESCRIBE sums; DESC SELECT at FROM big", "column,type\nshop,text\ntotal,int\ncolumn,type\nat,date\n"),
     ] {
         assert_eq!(run(&folder, script, 0).0, expected, "{script}");
@@ -27,6 +28,7 @@ fn views_can_be_read_listed_described_and_explained() {
 
     let (plan, _) = run(&folder, "EXPLAIN SELECT * FROM sums ORDER BY total", 0);
     assert!(plan.contains("ORDER BY total") && plan.contains("sum(") && plan.contains("sales"), "{plan}");
+    assert_eq!(run(&folder, "EXPLAIN PLAN FOR SELECT * FROM sums ORDER BY total", 0).0, plan);
 }
 
 #[test]
@@ -61,4 +63,28 @@ fn copy_writes_a_whole_result_to_a_new_file() {
     run(&folder, "COPY (SELECT 1 / (n - 4) FROM big) TO 'failed.csv'", 1);
     assert_eq!(folder.read("sales.csv"), SALES);
     assert_eq!(std::fs::read_dir(folder.path("")).unwrap().count(), 4);
+}
+
+#[test]
+fn a_view_can_sort() {
+    let folder = Folder::with(&[("sales.csv", SALES)]);
+    let script = "CREATE VIEW v AS SELECT n FROM 'sales.csv' ORDER BY -n; SELECT * FROM v; SELECT * FROM v LIMIT 1;\
+                  SELECT sum(n) FROM v; SELECT n FROM v ORDER BY n LIMIT 1; COPY v TO 'a' WITH CSV HEADER DELIMITER AS ';'";
+    assert_eq!(run(&folder, script, 0).0, "n\n4\n2\n1\nn\n4\nsum\n7\nn\n1\n");
+    assert_eq!(folder.read("a"), "n\n4\n2\n1\n");
+}
+
+#[test]
+fn the_tables_of_a_script_have_their_computed_columns() {
+    for watermark in ["", ", WATERMARK FOR ts AS ts"] {
+        let script = format!(
+            "CREATE TABLE Sales (n INT, twice AS n * 2, ts AS TO_TIMESTAMP_LTZ(n, 0){watermark})
+             WITH ('connector' = 'filesystem', 'path' = 'n.csv', 'format' = 'csv'); SELECT n FROM Sales"
+        );
+        let folder = Folder::with(&[("n.csv", "1\n2\n"), ("p.sql", &script)]);
+        let statements = "DESCRIBE sales; CREATE VIEW v AS SELECT * FROM sales; SELECT sum(twice) FROM v";
+
+        let (printed, _) = output(&mut sql(&folder, "-o csv --with p.sql", statements), 0);
+        assert_eq!(printed, "column,type\nn,int\ntwice,int\nts,timestamp\nsum\n6\n");
+    }
 }

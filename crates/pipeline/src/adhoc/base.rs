@@ -2,6 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use squall::Column;
+use squall_sql::Catalog;
+
+use super::statement::{Statement, identifier};
+use super::views::prepend;
 use crate::check::read_document;
 use crate::document::write::{inline, key, multiline};
 use crate::document::{Entry, Item, Node};
@@ -48,6 +53,27 @@ impl Base {
         let is_on = |name: &&String| self.pipeline.component(owner(name)).is_some_and(|it| it.section() != "sink");
         let tables = self.pipeline.tables.iter().map(|table| &table.id);
         self.pipeline.streams.keys().filter(is_on).chain(tables).map(String::as_str)
+    }
+
+    /// Returns a query with the definitions of the columns that a SQL file computes for its tables.
+    pub fn with_computed_columns(&self, sql: &str) -> String {
+        let statement = Statement::new(sql);
+        let mut tables = self.pipeline.table_queries(sql);
+        tables.retain(|name, _| {
+            statement.mentions.iter().any(|it| !it.is_path && it.text.eq_ignore_ascii_case(name))
+                && !statement.defined.contains(&name.to_ascii_lowercase())
+        });
+
+        prepend(&Vec::from_iter(tables.iter().map(|(name, query)| format!("{} AS ({query})", identifier(name)))), sql)
+    }
+
+    /// Returns the columns of a SQL file's table, if they differ from the fields of its source.
+    pub fn table_columns(&self, name: &str) -> Option<Vec<Column>> {
+        let sql = self.pipeline.table_queries("").remove(name)?;
+        let mut catalog = Catalog { streams: self.pipeline.streams.clone(), ..Catalog::default() };
+        catalog.env.set_revision(self.pipeline.revision);
+
+        Some(squall_sql::plan(&sql, &catalog).ok()?.output().columns.clone())
     }
 
     /// Returns the components and tables that produce the stream or table `name`.

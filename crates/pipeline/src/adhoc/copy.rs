@@ -29,6 +29,7 @@ pub(super) fn parse(sql: &str) -> Result<(String, PathBuf, EncodeOptions), Mista
     if parser.eat(&Token::LParen) {
         parser.items(&Token::RParen, |parser| option(parser, &mut options))?;
     }
+    while bare_option(&mut parser, &mut options)? {}
     if !parser.eat(&Token::EOF) {
         return Err(tokens.mistake(parser.at, USAGE));
     }
@@ -39,6 +40,21 @@ pub(super) fn parse(sql: &str) -> Result<(String, PathBuf, EncodeOptions), Mista
         return Err(tokens.mistake(last + 2, FORMATS));
     }
     Ok((query, path.into(), options))
+}
+
+/// Reads an option in PostgreSQL's older syntax, as in `CSV HEADER`. Returns `false` if none is next.
+fn bare_option(parser: &mut Parser<'_>, options: &mut EncodeOptions) -> Result<bool, Mistake> {
+    if parser.eat_keyword(&["CSV"]) {
+        options.format = Some(Format::Csv);
+    } else if parser.eat_keyword(&["HEADER"]) {
+        options.header = true;
+    } else if parser.eat_keyword(&["DELIMITER"]) {
+        parser.eat_keyword(&["AS"]);
+        options.delimiter = Some(parser.character()?);
+    } else {
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 fn option(parser: &mut Parser<'_>, options: &mut EncodeOptions) -> Result<(), Mistake> {

@@ -246,6 +246,7 @@ impl Session {
             return Err(invalid("", codes::INVALID_SQL, None, message, "split it into the bolts of a pipeline file"));
         };
 
+        let sql = &self.base.as_ref().map_or_else(|| sql.to_owned(), |base| base.with_computed_columns(sql));
         let statement = Statement::new(sql);
         for url in statement.mentions.iter().filter(|it| it.is_path && TopicUrl::matches(&it.text)) {
             // The error does not quote the query, which may hold a password.
@@ -284,6 +285,8 @@ impl Session {
             Some(it) => ("bolt", &pipeline.schema_of(it).columns),
             None => ("table", &pipeline.tables.iter().find(|table| table.id == name)?.columns),
         };
+        let computed = if kind == "source" { self.base.as_ref()?.table_columns(name) } else { None };
+        let columns = computed.as_ref().unwrap_or(columns);
         let columns = columns.iter().filter(|column| !column.name.starts_with("squall.")).cloned().collect();
         Some(NamedInput { name: name.to_owned(), sql: identifier(name), kind, columns })
     }

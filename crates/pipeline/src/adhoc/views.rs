@@ -9,6 +9,18 @@ use super::tokens::{Mistake, Parser, Tokens};
 
 const USAGE: &str =
     "this statement is not supported here; write CREATE [OR REPLACE] VIEW NAME AS SELECT ..., or DROP VIEW NAME";
+/// The clauses and functions that follow the order of their input, unless they have their own.
+const ORDERED: [&str; 9] = [
+    "ARRAY_AGG",
+    "FIRST_VALUE",
+    "JSON_AGG",
+    "JSON_ARRAYAGG",
+    "JSONB_AGG",
+    "LAST_VALUE",
+    "LISTAGG",
+    "OVER",
+    "STRING_AGG",
+];
 
 #[derive(Clone)]
 struct View {
@@ -89,24 +101,72 @@ impl Views {
 
     /// Returns a query with the definitions of the views that it reads, or `None` if that is longer than `max_bytes`.
     pub fn expand(&self, sql: &str, max_bytes: usize) -> Option<String> {
+        self.with_views(self.in_view_order(sql).as_deref().unwrap_or(sql), false, max_bytes)
+    }
+
+    /// Replaces `SELECT * FROM view [LIMIT n]` with the view's query if that sorts, because only the outermost query can.
+    fn in_view_order(&self, sql: &str) -> Option<String> {
+        let outer = Statement::new(sql);
+        let tokens = Tokens::new(&sql[..outer.limit.as_ref().map_or(outer.end, |(span, _)| span.start)])?;
+        let selects_all = tokens.0.len() == 4
+            && *tokens.token(1) == Token::Mul
+            && tokens.is(0, &["SELECT"])
+            && tokens.is(2, &["FROM"]);
+        let view = self.0.get(&tokens.name(3)?).filter(|view| selects_all && view.columns.is_empty())?;
+
+        let inner = Statement::new(&view.query);
+        match outer.limit {
+            Some((_, rows)) => inner.sort_clause.map(|_| format!("{} LIMIT {rows}", view.query)),
+            None => (!inner.order.is_empty()).then(|| view.query.clone()),
+        }
+    }
+
+    /// A view keeps its `ORDER BY` only if this query depends on it, or an outer one does, as `needs_order` tells.
+    fn with_views(&self, sql: &str, needs_order: bool, max_bytes: usize) -> Option<String> {
         let mut room = max_bytes.checked_sub(sql.len())?;
         let mut definitions = Vec::new();
         for name in self.named_in(sql) {
             let View { columns, query, inputs } = &self.0[&name];
+            let needs_order = needs_order || depends_on_order(sql);
+            let unused_order = Statement::new(query).sort_clause.filter(|_| !needs_order);
+            let query = &query[..unused_order.map_or(query.len(), |clause| clause.start)];
+
             // Each view carries its own inputs, so that the names of the outer query cannot hide them.
-            let query = if inputs.is_empty() { query.clone() } else { self.expand(query, room)? };
+            let query = if inputs.is_empty() { query.to_owned() } else { self.with_views(query, needs_order, room)? };
             let definition = format!("{}{columns} AS ({query})", identifier(&name));
             room = room.checked_sub(definition.len())?;
             definitions.push(definition);
         }
-        if definitions.is_empty() {
-            return Some(sql.to_owned());
-        }
+        Some(prepend(&definitions, sql))
+    }
+}
 
-        let definitions = definitions.join(",\n");
-        Some(match Tokens::new(sql).filter(|tokens| tokens.is(0, &["WITH"])) {
-            Some(tokens) => format!("WITH {definitions},\n{}", &sql[tokens.span(0, 0).end..]),
-            None => format!("WITH {definitions}\n{sql}"),
-        })
+/// Returns `true` if a query's rows may depend on the order of its input.
+fn depends_on_order(sql: &str) -> bool {
+    let Some(tokens) = Tokens::new(sql) else { return false };
+    let has_own_order = !Statement::new(sql).order.is_empty();
+
+    let mut depth = 0;
+    (0..tokens.0.len()).any(|at| {
+        depth += i32::from(*tokens.token(at) == Token::LParen) - i32::from(*tokens.token(at) == Token::RParen);
+        if tokens.is(at, &["FETCH", "LIMIT", "OFFSET"]) || (tokens.is(at, &["DISTINCT"]) && tokens.is(at + 1, &["ON"]))
+        {
+            return depth > 0 || !has_own_order;
+        }
+        tokens.is(at, &ORDERED)
+            && tokens.closing(at + 1).is_none_or(|close| !(at..close).any(|it| tokens.is(it, &["ORDER"])))
+    })
+}
+
+/// Adds definitions of the form `name AS (query)` to the start of a query's `WITH`.
+pub(super) fn prepend(definitions: &[String], sql: &str) -> String {
+    if definitions.is_empty() {
+        return sql.to_owned();
+    }
+
+    let definitions = definitions.join(",\n");
+    match Tokens::new(sql).filter(|tokens| tokens.is(0, &["WITH"])) {
+        Some(tokens) => format!("WITH {definitions},\n{}", &sql[tokens.span(0, 0).end..]),
+        None => format!("WITH {definitions}\n{sql}"),
     }
 }

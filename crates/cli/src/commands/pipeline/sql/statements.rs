@@ -16,6 +16,7 @@ const HELP: &str = "\
 End a statement with a semicolon. Tab completes names, Ctrl-R searches the history, and Ctrl-C stops a query.
 
 SHOW TABLES, .tables             list the sources, tables, bolts, views and files
+SHOW VIEWS                       list only the views
 DESCRIBE NAME, .describe NAME    list the columns of one of them, or of a query; write a path in single quotes
 EXPLAIN QUERY                    print the plan of a query
 CREATE VIEW NAME AS QUERY        name a query, until DROP VIEW NAME or the end of the session
@@ -52,7 +53,13 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
     let printed = match command.as_str() {
         ".help" => HELP.to_owned(),
         ".functions" => session.functions().join("\n") + "\n",
-        "show" if !is_only(argument, "tables") => return refuse("only SHOW TABLES is supported".to_owned()),
+        "show" if is_only(argument, "views") => {
+            let views = session.inputs().into_iter().filter(|input| input.kind == "view");
+            return list(["NAME", "KIND"], views.map(|view| [view.sql, view.kind.to_owned()]), "no views", style);
+        }
+        "show" if !is_only(argument, "tables") => {
+            return refuse("only SHOW TABLES and SHOW VIEWS are supported".to_owned());
+        }
         ".tables" | "show" => {
             let rows = session.inputs().into_iter().map(|input| [input.sql, input.kind.to_owned()]);
             return list(["NAME", "KIND"], rows, NO_TABLES, style);
@@ -64,8 +71,10 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
             let rows = describe(executor, argument)?.into_iter().map(|it| [it.name, it.data_type.to_string()]);
             return list(["COLUMN", "TYPE"], rows, "no columns", style);
         }
-        "explain" if !is_query(argument) => return refuse("EXPLAIN takes a query, and no options".to_owned()),
-        "explain" => match executor.prepare(argument)?.explain()? {
+        "explain" if !is_query(explained(argument)) => {
+            return refuse("EXPLAIN takes a query, and no options".to_owned());
+        }
+        "explain" => match executor.prepare(explained(argument))?.explain()? {
             plan if style == Style::Json => format!("{}\n", serde_json::json!({ "plan": plan })),
             plan => plan,
         },
@@ -75,6 +84,13 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
         _ => return executor.execute(statement, None),
     };
     write(&printed).map(|()| true)
+}
+
+/// Returns the argument of `EXPLAIN` without Flink's `PLAN FOR`.
+fn explained(argument: &str) -> &str {
+    let (first, rest) = first_word(argument);
+    let (second, query) = first_word(rest);
+    if first == "plan" && second == "for" { query } else { argument }
 }
 
 fn is_only(text: &str, keyword: &str) -> bool {
