@@ -31,6 +31,11 @@ impl Order {
         })
     }
 
+    /// Returns `true` if the first key is descending.
+    pub(super) fn starts_descending(self) -> bool {
+        self.descending & 1 == 1
+    }
+
     /// Compares two arguments by their last items. The other items break ties, so that the order of the rows does not
     /// matter. Without keys, all arguments are equal.
     pub(super) fn compare(self, a: &Value, b: &Value) -> Ordering {

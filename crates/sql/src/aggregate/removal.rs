@@ -59,6 +59,11 @@ impl Aggregate {
         matches!(self.function, Function::Collect(Collect::Mode, _))
     }
 
+    /// Returns `true` if a percentile or `mode` sorts its greatest argument first.
+    pub fn sorts_descending(&self) -> bool {
+        matches!(self.function, Function::Collect(_, order) if order.starts_descending())
+    }
+
     /// Compares two arguments in the order in which the aggregate sorts them.
     pub fn compare_arguments(&self, a: &Value, b: &Value) -> Ordering {
         if let Function::Collect(_, order) = self.function { order.compare(a, b) } else { a.cmp(b) }
@@ -80,6 +85,13 @@ impl Accumulator {
     #[doc(hidden)]
     pub fn arguments(&self) -> Vec<Value> {
         if let State::Items(items) = &self.0 { items.to_vec() } else { self.distinct_values() }
+    }
+
+    /// Returns the number of arguments if the state is a list, and otherwise 0.
+    #[doc(hidden)]
+    #[inline]
+    pub fn list_len(&self) -> usize {
+        if let State::Items(items) = &self.0 { items.len() } else { 0 }
     }
 
     /// Adds an argument `copies` times. That number may be negative for counts and sums.
