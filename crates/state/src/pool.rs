@@ -54,7 +54,7 @@ impl Default for PoolOptions {
 
 /// Divides a memory budget between stores. A quarter is for write buffers, or an eighth while the stores have only
 /// values. Caches and segments share the rest. Segments take at most half of the budget, and a store's caches may
-/// always use its share of a quarter.
+/// always use its share of a quarter. The indexes of operators take at most a quarter, out of the segments' half.
 #[derive(Debug)]
 pub struct Pool {
     options: PoolOptions,
@@ -64,8 +64,10 @@ pub struct Pool {
     pub(crate) buffering: AtomicUsize,
     /// Whether a cache has been too large.
     has_evicted: AtomicBool,
-    /// The memory that segments take or have reserved.
+    /// The memory that segments and the indexes of operators take or have reserved.
     used: AtomicUsize,
+    /// The part of `used` that those indexes take.
+    pub(crate) indexed: AtomicUsize,
     /// The memory that caches take.
     cached: AtomicUsize,
     files: AtomicU64,
@@ -89,6 +91,7 @@ impl Pool {
             buffering,
             has_evicted,
             used,
+            indexed: AtomicUsize::new(0),
             cached,
             files,
             disk,
@@ -144,6 +147,11 @@ impl Pool {
     /// records that can be evicted. When memory is short, several encoded values are worth more than a decoded one.
     pub(crate) fn decoded_bytes(&self) -> usize {
         self.cache_bytes() / if self.has_evicted.load(Ordering::Relaxed) { 4 } else { 2 }
+    }
+
+    /// Returns the memory that the indexes of all operators may use.
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.options.memory / 4
     }
 
     /// Returns the memory of all caches.
@@ -266,6 +274,13 @@ fn raise_file_limit() {
 pub(crate) struct Reservation {
     pub pool: Arc<Pool>,
     pub bytes: usize,
+}
+
+impl Reservation {
+    pub fn grow(&mut self, bytes: usize) {
+        self.pool.used.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes += bytes;
+    }
 }
 
 impl Drop for Reservation {

@@ -118,7 +118,7 @@ impl PairBolt {
                 matches += self.pair(change, sort, entry, out)?;
                 Ok(())
             })?;
-            self.indexes.record_scan(key, !is_left, rows);
+            self.indexes.record_scan(key, !is_left, rows, out);
         }
         Ok(matches)
     }

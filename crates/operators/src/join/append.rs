@@ -196,7 +196,7 @@ impl Builtin for AppendJoinBolt {
                 }
             } else {
                 full.visit_entries(times, out, |_, page, out| join_page(page, None, out))?;
-                indexes.record_scan(key, !is_left, pairs.tested);
+                indexes.record_scan(key, !is_left, pairs.tested, out);
             }
 
             sides = values.get_or_insert_with(out, key, Sides::default)?;

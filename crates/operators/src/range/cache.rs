@@ -3,11 +3,10 @@
 //! An index has every stored row of its key and side that can match. It may also have rows that were removed or have
 //! expired, so the join reads each row that it finds from its state.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
 use hashbrown::HashMap;
-use squall::{Result, SortKey, Value};
+use squall::{Result, Scope, SortKey, Value};
 use squall_sql::physical::{JoinRange, PairJoin};
+use squall_state::IndexMemory;
 
 use super::{Intervals, MIN_INDEXED_ROWS};
 
@@ -18,9 +17,6 @@ const MIN_SELECTIVITY: usize = 4;
 /// The assumed overhead of an allocation.
 const ALLOCATION_BYTES: usize = 16;
 
-/// The memory that the indexes of this process may still take. The number of tasks must not multiply it.
-static FREE_BYTES: AtomicUsize = AtomicUsize::new(256 << 20);
-
 /// The place of a row in a join's state. Locations sort in the order of a scan.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Location {
@@ -29,34 +25,11 @@ pub(crate) struct Location {
     pub offset: usize,
 }
 
-/// Memory that returns to its budget on drop.
-struct Reservation {
-    budget: &'static AtomicUsize,
-    bytes: usize,
-}
-
-impl Reservation {
-    /// Returns `false` if the budget has too little left.
-    fn grow(&mut self, bytes: usize) -> bool {
-        let fits = self.budget.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes)).is_ok();
-        if fits {
-            self.bytes += bytes;
-        }
-        fits
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.budget.fetch_add(self.bytes, Relaxed);
-    }
-}
-
 struct Index {
     rows: Intervals<Location>,
     /// The number of rows that may be added before the index is built again, which drops the rows that are gone.
     room: usize,
-    memory: Reservation,
+    memory: IndexMemory,
 }
 
 impl Index {
@@ -74,7 +47,7 @@ impl Index {
 struct LargeKey {
     scans: u32,
     index: Option<Index>,
-    _memory: Reservation,
+    memory: IndexMemory,
 }
 
 /// The indexes of one task. If memory runs out, it drops them all, and the keys that are still in use get new ones.
@@ -83,13 +56,12 @@ pub(crate) struct RangeIndexes {
     range: Option<JoinRange>,
     /// The keys of the left and the right side.
     sides: [HashMap<Box<[Value]>, LargeKey>; 2],
-    budget: &'static AtomicUsize,
 }
 
 impl RangeIndexes {
     pub fn new(join: &PairJoin) -> Self {
         let range = JoinRange::find(&join.conditions, join.left_width);
-        Self { range, sides: Default::default(), budget: &FREE_BYTES }
+        Self { range, sides: Default::default() }
     }
 
     fn clear(&mut self) {
@@ -97,7 +69,7 @@ impl RangeIndexes {
     }
 
     /// Records that the join has scanned this many rows of a side.
-    pub fn record_scan(&mut self, key: &[Value], is_left: bool, rows: usize) {
+    pub fn record_scan(&mut self, key: &[Value], is_left: bool, rows: usize, out: &mut impl Scope) {
         if self.range.is_none() || rows < MIN_INDEXED_ROWS {
             return;
         }
@@ -111,9 +83,9 @@ impl RangeIndexes {
         let mut key: Box<[Value]> = key.into();
         Value::release_sparse_blocks(&mut key);
         let key_bytes = size_of_val(&*key) + key.iter().map(Value::payload_bytes).sum::<usize>();
-        let mut memory = Reservation { budget: self.budget, bytes: 0 };
+        let mut memory = IndexMemory::new(out);
         if memory.grow(size_of::<LargeKey>() + key_bytes + ALLOCATION_BYTES) {
-            keys.insert(key, LargeKey { scans: 1, index: None, _memory: memory });
+            keys.insert(key, LargeKey { scans: 1, index: None, memory });
         } else {
             self.clear();
         }
@@ -152,7 +124,7 @@ impl RangeIndexes {
         let Some(known) = self.sides[usize::from(is_left)].get_mut(key) else { return Ok(None) };
 
         if known.index.is_none() && known.scans >= SCANS_BEFORE_INDEX {
-            let memory = Reservation { budget: self.budget, bytes: 0 };
+            let memory = known.memory.sibling();
             let mut index = Index { rows: Intervals::new(), room: MIN_INDEXED_ROWS, memory };
             let mut fits = true;
             read_partners(&mut |location, partner| {
@@ -182,20 +154,28 @@ impl RangeIndexes {
 
 #[cfg(test)]
 mod tests {
-    use squall::{Column, DataType};
+    use std::sync::Arc;
+
+    use squall::{Column, DataType, KeyGroup};
     use squall_sql::physical::Operator;
     use squall_sql::{Catalog, StreamSchema};
+    use squall_state::{Pool, PoolOptions, Store};
 
     use super::*;
 
     fn indexes(condition: &str) -> RangeIndexes {
+        indexes_in(&Pool::new(PoolOptions::default()), condition)
+    }
+
+    fn indexes_in(pool: &Arc<Pool>, condition: &str) -> RangeIndexes {
         let mut catalog = Catalog::default();
         catalog.streams.insert("t".into(), StreamSchema::new(vec![Column::new("v", DataType::Int)]));
         let query = squall_sql::plan(&format!("SELECT a.v FROM t a JOIN t b ON {condition}"), &catalog).unwrap();
         let Operator::Pair(join) = &query.lowered().nodes[2].operator else { panic!("not a join") };
 
+        let mut store = Store::new(Arc::clone(pool), 0);
         let mut indexes = RangeIndexes::new(join);
-        (0..SCANS_BEFORE_INDEX).for_each(|_| indexes.record_scan(&[], false, 100));
+        (0..SCANS_BEFORE_INDEX).for_each(|_| indexes.record_scan(&[], false, 100, &mut (&mut store, KeyGroup::NONE)));
         indexes
     }
 
@@ -225,8 +205,8 @@ mod tests {
 
     #[test]
     fn an_index_that_exceeds_the_budget_is_dropped() {
-        static BUDGET: AtomicUsize = AtomicUsize::new(8_000);
-        let limited = || RangeIndexes { budget: &BUDGET, ..indexes("a.v BETWEEN b.v AND b.v") };
+        let pool = Pool::new(PoolOptions { memory: 36_000, ..PoolOptions::default() });
+        let limited = || indexes_in(&pool, "a.v BETWEEN b.v AND b.v");
 
         let mut first = limited();
         assert_eq!(partners(&mut first), Some(vec![3]));
@@ -234,6 +214,6 @@ mod tests {
 
         (100..150).for_each(|number| first.insert(&[], false, location(number), &[Value::Int(50)]));
         assert_eq!(partners(&mut first), None);
-        assert_eq!(BUDGET.load(Relaxed), 8_000);
+        assert_eq!(partners(&mut limited()), Some(vec![3]));
     }
 }

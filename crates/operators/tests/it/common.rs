@@ -60,6 +60,8 @@ pub struct Pipeline {
     pub builder: TopologyBuilder,
     pub catalog: Catalog,
     pub options: QueryOptions,
+    /// By default, it is so little that all but the smallest state passes through runs and files.
+    pub memory: &'static str,
 }
 
 impl Pipeline {
@@ -69,7 +71,7 @@ impl Pipeline {
         builder.spout("b", || Events).parallelism(parallelism).tasks(tasks);
         let mut options = QueryOptions::default();
         options.tables.insert("sites".into(), Table::new(|| Ok(sites())));
-        Self { builder, catalog: catalog(), options }
+        Self { builder, catalog: catalog(), options, memory: "40KiB" }
     }
 
     pub fn query(mut self, id: &str, sql: &str) -> Self {
@@ -103,9 +105,8 @@ impl Pipeline {
         self
     }
 
-    /// Runs with so little memory that all but the smallest state passes through runs and files.
     pub fn run(mut self, a: Mock, b: Mock) -> Completed {
-        self.builder.config(squall::STATE_MEMORY_SETTING, "40KiB");
+        self.builder.config(squall::STATE_MEMORY_SETTING, self.memory);
         let done = complete_topology(self.builder, CompleteOptions::new().mock("a", a).mock("b", b)).expect("it runs");
         for component in &done.metrics().components {
             assert_eq!(component.total.errors.last, None, "{} failed", component.id);

@@ -51,6 +51,7 @@ fn a_range_join_renews_the_rows_that_it_finds_and_skips_expired_ones() {
         let b = Mock::rows((0..400).map(|n| event("x", n, 0)));
 
         let mut pipeline = Pipeline::new(1, 1);
+        pipeline.memory = "1MiB";
         pipeline.options.ttl = Some(seconds(60));
         let done = pipeline.query("q", &sql).run(a, b);
 

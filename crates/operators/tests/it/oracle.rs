@@ -91,6 +91,7 @@ struct Oracle {
     a: Mock,
     b: Mock,
     must_stream: bool,
+    memory: Option<&'static str>,
 }
 
 impl Oracle {
@@ -105,12 +106,13 @@ impl Oracle {
             postgres.psql(&format!("CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES {values};"));
         }
         postgres.psql(WINDOWS);
-        Self { postgres, a, b, must_stream: true }
+        Self { postgres, a, b, must_stream: true, memory: None }
     }
 
     /// Runs queries named `q1`, `q2` and so on, and compares the results of the last one with `batch`.
     fn chain(&self, queries: &[&str], batch: &str) {
         let mut pipeline = Pipeline::new(2, 3);
+        pipeline.memory = self.memory.unwrap_or(pipeline.memory);
         pipeline.options.changes = queries.len() > 1;
         (pipeline.options.parallelism, pipeline.options.tasks) = (Some(3), Some(5));
         let names: Vec<_> = (1..=queries.len()).map(|number| format!("q{number}")).collect();
@@ -296,7 +298,8 @@ fn joins_match_postgres() {
 
 #[test]
 fn range_joins_match_postgres() {
-    let oracle = Oracle::start(6);
+    // The indexes must fit in the budget.
+    let oracle = Oracle { memory: Some("1MiB"), ..Oracle::start(6) };
     let near = "a.id BETWEEN b.id - 1 AND b.id + b.n";
 
     for (kind, on) in [
