@@ -39,7 +39,8 @@ impl Base {
         let pipeline = Pipeline::parse(file, contents, params)?;
         let text = String::from_utf8_lossy(contents);
         let text = text.trim_start_matches('\u{feff}');
-        let root = read_document(file, text, &pipeline.readable, &mut Problems::default()).map(|(root, _)| root);
+        let root = read_document(file, text, &pipeline.readable, pipeline.revision, &mut Problems::default())
+            .map(|(root, _)| root);
         Ok(Self { pipeline, params: params.to_vec(), root: root.expect("the text has just been parsed") })
     }
 

@@ -100,7 +100,7 @@ impl Pipeline {
             }
         }
 
-        let document = read_document(file, text, &readable, &mut problems);
+        let document = read_document(file, text, &readable, revision, &mut problems);
         let Some((mut root, file_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
@@ -173,13 +173,14 @@ pub(crate) fn read_document(
     file: &str,
     text: &str,
     readable: &Readable,
+    revision: Revision,
     problems: &mut Problems,
 ) -> Option<(Node, Vec<String>)> {
     if !sql_file::is_script(file, text) {
         return Some((document::parse(text, problems)?, Vec::new()));
     }
 
-    let check = |mut root: Node, problems: &mut Problems| {
+    let check = |mut root: Node, revision, problems: &mut Problems| {
         Params::default().substitute(&mut root, problems);
         readable.check(&root, problems);
         if !has_valid_size(&root, problems) || !problems.is_empty() {
@@ -187,11 +188,12 @@ pub(crate) fn read_document(
         }
 
         let mut checker = Checker::new(text, readable, Problems::default());
+        checker.catalog.env.set_revision(revision);
         let (components, ..) = checker.components(&root);
         problems.append(checker.reader.problems);
         components
     };
-    sql_file::parse(file, text, check, problems)
+    sql_file::parse(file, text, revision, check, problems)
 }
 
 fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {

@@ -16,6 +16,8 @@ const LABEL_COLUMN: &str = "print-identifier";
 pub(super) struct Conversion {
     select: String,
     width: usize,
+    /// Whether it only computes columns, and has no `DISTINCT ON`.
+    pub is_projection: bool,
 }
 
 impl Conversion {
@@ -89,12 +91,13 @@ pub(super) fn convert(
     }
 
     let unchanged = result.columns.iter().enumerate().map(|(index, it)| (it.name.as_str(), position_name(index)));
-    if select.is_empty() && items == Vec::from_iter(unchanged) {
+    let is_projection = select.is_empty();
+    if is_projection && items == Vec::from_iter(unchanged) {
         return None;
     }
 
     select += &Vec::from_iter(items.iter().map(|(name, value)| format!("{value} AS {}", identifier(name)))).join(", ");
-    Some(Conversion { select, width: result.columns.len() })
+    Some(Conversion { select, width: result.columns.len(), is_projection })
 }
 
 /// Returns the position in the result of each of the table's columns, unless the statement leaves it out.

@@ -17,6 +17,8 @@ mod translate;
 
 use std::path::Path;
 
+use squall_sql::Revision;
+
 use self::queries::Graph;
 use self::syntax::lexer::{Kind, tokens};
 use self::translate::Translator;
@@ -48,7 +50,8 @@ fn stem(file: &str) -> Option<&str> {
 pub(crate) fn parse(
     file: &str,
     text: &str,
-    check: impl FnOnce(Node, &mut Problems) -> Vec<Component>,
+    revision: Revision,
+    check: impl FnOnce(Node, Revision, &mut Problems) -> Vec<Component>,
     problems: &mut Problems,
 ) -> Option<(Node, Vec<String>)> {
     let script = syntax::parse(text, problems);
@@ -61,12 +64,14 @@ pub(crate) fn parse(
         problems.general("the file has no result").help("add INSERT INTO, SELECT or CREATE MATERIALIZED VIEW");
     }
 
-    let mut translator = Translator::new(&script, &graph, stem(file), std::mem::take(problems));
+    let mut translator = Translator::new(&script, &graph, stem(file), revision, std::mem::take(problems));
     translator.add_sources();
     translator.add_queries();
 
+    let revision = translator.settings.revision;
     let root = &mut translator.root;
-    let checked = if root.problems.is_empty() { check(root.section.clone(), &mut root.problems) } else { Vec::new() };
+    let checked =
+        if root.problems.is_empty() { check(root.section.clone(), revision, &mut root.problems) } else { Vec::new() };
     translator.add_results(&checked);
 
     let mut root = translator.root;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use squall_sql::Revision;
+
 use super::nodes;
 use super::options::Options;
 use super::syntax::ast::{Script, Word};
@@ -35,10 +37,12 @@ pub(super) struct Settings {
     pub ttl: Option<Duration>,
     pub idle_timeout: Option<Duration>,
     pub is_batch: bool,
+    pub revision: Revision,
 }
 
-/// Writes the top-level keys. `stem` is the name of the script's file, if it has one.
-pub(super) fn read(script: &Script, stem: Option<&str>, options: &mut Options<'_>) -> Settings {
+/// Writes the top-level keys. `stem` is the name of the script's file, if it has one. `revision` applies unless
+/// the script sets one.
+pub(super) fn read(script: &Script, stem: Option<&str>, revision: Revision, options: &mut Options<'_>) -> Settings {
     match options.text(&[NAME]).cloned().or_else(|| Some(Word::new(stem?, &(0..0)))) {
         Some(name) => options.set("name", &Word::new(topology_name(&name.text), &name.span)),
         None => _ = options.problems.general("the pipeline has no name").help(format!("add SET '{NAME}' = 'NAME';")),
@@ -63,7 +67,9 @@ pub(super) fn read(script: &Script, stem: Option<&str>, options: &mut Options<'_
         }
     }
 
+    let chosen = script.settings.iter().rfind(|setting| setting.key.text == "squall.sql_revision");
     Settings {
+        revision: chosen.and_then(|setting| setting.value.text.parse().ok()).map_or(revision, Revision::of_number),
         ttl: options.duration(&[TTL]).filter(|ttl| !ttl.is_zero()),
         idle_timeout: options.duration(&[IDLE_TIMEOUT]),
         is_batch: options.choice(&[MODE], &["streaming", "batch"]) == Some("batch"),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall_sql::physical::Operator;
-use squall_sql::{Query, StreamSchema};
+use squall_sql::{Query, Revision, StreamSchema};
 
 use super::connectors::shape::{KEY_COLUMN, SourceKind, Updates, Writing};
 use super::options::Options;
@@ -27,7 +27,7 @@ const MAX_SQL_BYTES: usize = 1 << 20;
 pub(super) struct Translator<'a> {
     script: &'a Script,
     graph: &'a Graph<'a>,
-    settings: Settings,
+    pub settings: Settings,
     /// The script's settings. Their section is the document's root, and they collect all problems and warnings.
     pub root: Options<'a>,
     sources: BTreeMap<&'a str, Source>,
@@ -36,11 +36,17 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    pub fn new(script: &'a Script, graph: &'a Graph<'a>, stem: Option<&str>, problems: Problems) -> Self {
+    pub fn new(
+        script: &'a Script,
+        graph: &'a Graph<'a>,
+        stem: Option<&str>,
+        revision: Revision,
+        problems: Problems,
+    ) -> Self {
         let mut root = Options::new(&script.settings, &(0..0));
         root.problems = problems;
 
-        let settings = settings::read(script, stem, &mut root);
+        let settings = settings::read(script, stem, revision, &mut root);
         Self { script, graph, settings, root, sources: BTreeMap::new(), only_replaced: BTreeSet::new() }
     }
 
@@ -259,15 +265,19 @@ impl<'a> Translator<'a> {
         writing: &Writing,
         options: &mut Options<'_>,
     ) -> Word {
-        let Some(conversion) = bolt.insert.and_then(|insert| inserts::convert(insert, result, writing, options)) else {
-            if writing.updates == Updates::Upserted && options.section.get("emit").is_none() && !result.removes_rows() {
-                self.only_replaced.insert(bolt.name.text.clone());
-            }
-            return bolt.name.clone();
-        };
+        let conversion = bolt.insert.and_then(|insert| inserts::convert(insert, result, writing, options));
+        let is_sorted = has_outer_order(&bolt.query.text);
+
+        // In the first revision, any query around a GROUP BY turns its upserts into changes.
+        let keeps_upserts = self.settings.revision > Revision::First && !is_sorted;
+        let is_plain = !result.removes_rows() && conversion.as_ref().is_none_or(|it| it.is_projection && keeps_upserts);
+        if is_plain && writing.updates == Updates::Upserted && options.section.get("emit").is_none() {
+            self.only_replaced.insert(bolt.name.text.clone());
+        }
+        let Some(conversion) = conversion else { return bolt.name.clone() };
 
         // Only the outermost query can sort a stream.
-        if has_outer_order(&bolt.query.text) {
+        if is_sorted {
             let name = Word::new(format!("{}-rows", bolt.name.text), &bolt.name.span);
             self.add_bolt(&name, &conversion.around(&select_all(&bolt.name)));
             return name;

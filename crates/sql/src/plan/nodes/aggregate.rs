@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::rc::Rc;
 
+use sqlparser::tokenizer::Span;
 use squall_types::topology::{LayoutPart, LayoutValue, StateLayout};
 use squall_types::{Column, DataType, Value};
 
@@ -18,6 +19,7 @@ use crate::functions::json_edit;
 use crate::plan::changelog::{Changelog, WEIGHT};
 use crate::plan::transform::Item;
 use crate::plan::window::{FixedWindow, Window};
+use crate::revision::Rules;
 
 /// The format of the tables of [`Operator::Aggregate`]. Format 1 had other tables for upserts than for changes.
 const GROUP_FORMAT: u32 = 2;
@@ -171,15 +173,29 @@ impl Physical for GroupAggregate {
 }
 
 /// Returns the aggregate and the positions of its keys, if the query only groups appended rows and selects every key.
-pub(super) fn running_aggregate(root: &Node) -> Option<(&Plan, Vec<usize>)> {
-    let Kind::Project(input, items) = &root.kind else { return None };
+pub(super) fn running_aggregate<'a>(root: &'a Plan, rules: &Rules) -> Option<(&'a Plan, Vec<usize>)> {
+    let mut input = root;
+    let mut sources = Vec::from_iter((0..root.width()).map(Some));
+    let mut projections = 0;
+    while let Kind::Project(inner, items) = &input.kind {
+        sources = sources.into_iter().map(|source| items[source?].0.as_column()).collect();
+        input = inner;
+        projections += 1;
+    }
+
     let aggregate = if let Kind::Filter(inner, _) = &input.kind { inner } else { input };
     let Kind::Aggregate(rows, group_by) = &aggregate.kind else { return None };
+    if !matches!(group_by.grouping, Grouping::Running) || rows.updates {
+        return None;
+    }
 
-    let position = |key| items.iter().position(|(item, _)| item.as_column() == Some(key));
+    let position = |key| sources.iter().position(|source| *source == Some(key));
     let key = (0..group_by.keys.len()).map(position).collect::<Option<_>>()?;
 
-    (matches!(group_by.grouping, Grouping::Running) && !rows.updates).then_some((aggregate, key))
+    // In a subquery, an aggregate without calls only appends, which suits more readers.
+    let is_plain = projections == 1
+        || (projections > 1 && aggregate.updates && rules.corrects(Span::empty(), &"a GROUP BY in a subquery"));
+    is_plain.then_some((aggregate, key))
 }
 
 impl GroupBy {

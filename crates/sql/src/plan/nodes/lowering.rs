@@ -32,7 +32,7 @@ pub(in crate::plan) struct Lowered {
 
 /// Returns the nodes that compute a tree. Their rows have no weights yet.
 pub(in crate::plan) fn lower(root: &Plan, fields: Vec<String>, env: &Environment) -> Lowered {
-    let running = running_aggregate(root);
+    let running = running_aggregate(root, env.rules());
     let mut lowering = Lowering {
         env,
         nodes: Vec::new(),
@@ -50,8 +50,8 @@ pub(in crate::plan) fn lower(root: &Plan, fields: Vec<String>, env: &Environment
 
     if let Some((_, key)) = running {
         let node = &mut lowering.nodes[last];
-        // The only step that can follow the aggregate is the filter of `HAVING`.
-        node.output = Changelog::Upsert { key, deletes: !node.transform.steps.is_empty() };
+        let deletes = node.transform.steps.iter().any(|step| matches!(step, Step::Filter(_)));
+        node.output = Changelog::Upsert { key, deletes };
     }
 
     Lowered { lineage: lowering.lineages[last], plan: PhysicalPlan { nodes: lowering.nodes }, errors: lowering.errors }
