@@ -1,9 +1,10 @@
-"""Runs each operator in `squall sql` at N and 10 N rows, with many keys and with one, and compares the CPU times.
+"""Runs each operator at N and 10 N rows, with many keys and with one, and compares the CPU times.
 
 Fails if a query fails, or if ten times the rows cost more than 15 times the CPU. Times exclude start-up.
 """
 
 import json
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -19,35 +20,55 @@ FACTOR = 10
 MAX_RATIO = 15
 ROWS_PER_KEY = 10
 STARTUP_ROWS = 20
+RESULT = re.compile(r'"r": ?[1-9]')
+
+LIVE_PIPELINE = """
+name = "growth"
+spout.t = {{ type = "file", path = {path}, fields = {{ id = "int", k = "int", v = "int", x = "float" }} }}
+bolt.q = {{ sql = {sql} }}
+sink.out = {{ type = "stdout", input = "q", format = "{format}" }}
+"""
 
 
-def run(options: Options, query: str, rows: int, keys: int) -> process.Cost:
-    """Runs a query once. Only a summary of its result is printed, so that the output costs nothing."""
-    sql = f"SELECT count(r) AS results FROM ({query.format(tenth=rows // 10)})"
-    file = dataset(options, rows, keys)
-    command: process.Command = [options.squall, "sql", "-o", "json", "--with", STREAMS, f"--param=input={file}", sql]
+def arguments(name: str, rows: int, file: Path, folder: Path) -> process.Command:
+    """Returns the arguments that run a query. If possible, it prints only a summary, so that output costs nothing."""
+    reads_each_row = name.startswith("each-")
+    sql = QUERIES[name].format(tenth=rows // 10)
+    if not reads_each_row:
+        sql = f"SELECT count(r) AS r FROM ({sql})"
 
+    if not reads_each_row and not name.startswith("live-"):
+        return ["sql", "-o", "json", "--with", STREAMS, f"--param=input={file}", sql]
+
+    output = "json" if reads_each_row else "debezium-json"
+    pipeline = folder / "live.toml"
+    pipeline.write_text(LIVE_PIPELINE.format(path=json.dumps(str(file)), sql=json.dumps(sql), format=output))
+    return ["run", pipeline]
+
+
+def run(options: Options, name: str, rows: int, keys: int) -> process.Cost:
+    """Runs a query once."""
     folder = options.cache.run_folder("growth")
+    command: process.Command = [options.squall, *arguments(name, rows, dataset(options, rows, keys), folder)]
     try:
         with process.start(command, folder, options.timeout) as running:
             cost = running.wait()
     except process.RunError as error:
         raise process.RunError(f"{error} at {rows:,} rows (see {folder})") from error
 
-    results = [json.loads(line)["results"] for line in (folder / "log").read_text().splitlines() if line[:1] == "{"]
-    if not any(results):
+    if not RESULT.search((folder / "log").read_text()):
         raise process.RunError(f"no result at {rows:,} rows (see {folder})")
 
     shutil.rmtree(folder)
     return cost
 
 
-def compare(options: Options, query: str, has_many_keys: bool) -> tuple[list[str], bool]:
+def compare(options: Options, name: str, has_many_keys: bool) -> tuple[list[str], bool]:
     """Returns the cells of a query's row in the report, and whether it has passed."""
 
     def cheapest(rows: int) -> process.Cost:
         keys = max(rows // ROWS_PER_KEY, 1) if has_many_keys else 1
-        return min((run(options, query, rows, keys) for _ in range(options.rounds)), key=CPU)
+        return min((run(options, name, rows, keys) for _ in range(options.rounds)), key=CPU)
 
     try:
         startup, small, large = map(cheapest, [STARTUP_ROWS, options.events, FACTOR * options.events])
@@ -83,7 +104,7 @@ def main() -> None:
     failed = []
     for name in (name for name in QUERIES if name.startswith(tuple(options.only))):
         for keys in options.keys:
-            cells, has_passed = compare(options, QUERIES[name], keys == "many")
+            cells, has_passed = compare(options, name, keys == "many")
             print_row([name, keys, *cells])
             if not has_passed:
                 failed.append(f"{name} ({keys})")

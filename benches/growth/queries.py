@@ -1,6 +1,9 @@
 """A query for each operator, over the streams of `streams.toml`.
 
 Each has a column `r`, and a result that grows no faster than its input. `{tenth}` is a tenth of the number of rows.
+
+A query whose name begins with `live-` runs in a pipeline that reads its changes while the input arrives. With `each-`,
+the pipeline reads a result after each row. Both kinds can read only `t`.
 """
 
 
@@ -26,6 +29,7 @@ def joined(sides: str, condition: str) -> str:
 
 SLIDING = "ROWS {tenth} PRECEDING"
 NEAR = "a.v BETWEEN b.v AND b.v + 2"
+NESTED = "SELECT median(s) AS r FROM (SELECT k, sum(x) AS s FROM t GROUP BY k, v / 2) GROUP BY k"
 
 QUERIES = {
     "filter": "SELECT v + 1 AS r FROM t WHERE v % 2 = 0",
@@ -39,7 +43,7 @@ QUERIES = {
     "group-median": grouped("median(x)"),
     "group-array": grouped("cardinality(array_agg(v ORDER BY x))"),
     "group-text": grouped("length(string_agg(v::text, ','))"),
-    "group-nested": "SELECT median(s) AS r FROM (SELECT k, sum(x) AS s FROM t GROUP BY k, v / 2) GROUP BY k",
+    "group-nested": NESTED,
     "window-tumble": windowed("sum(v)", "TUMBLE(timed, at, '1m')"),
     "window-hop": windowed("sum(v)", "HOP(timed, at, '10s', '1m')"),
     "window-session": windowed("median(x)", "SESSION(timed, at, '5s')"),
@@ -81,4 +85,13 @@ QUERIES = {
     "pattern": "SELECT k AS r FROM patterns",
     "anomaly": "SELECT k AS r FROM scored",
     "learn": "SELECT k AS r FROM learned",
+    "each-sum": "SELECT k, sum(x) AS r FROM t GROUP BY k",
+    "each-median": "SELECT k, median(x) AS r FROM t GROUP BY k",
+    "live-median": grouped("median(x)"),
+    "live-mode": grouped("mode(v / 3)"),
+    "live-nested": NESTED,
+    "live-rank": over("rank()"),
+    "live-lag-lead": over("lag(v) OVER (PARTITION BY k ORDER BY id) + lead(v)"),
+    "live-running-sum": over("sum(x)"),
+    "live-sliding-median": over("median(x)", "ROWS 100 PRECEDING"),
 }

@@ -30,7 +30,7 @@ impl Slot {
 
 /// The number of copies of each argument, by key and by the *slot* of its call. It is kept only for the calls that need it.
 #[derive(Clone, Copy)]
-pub(super) struct Arguments(MapState<i64>);
+pub(super) struct Arguments(pub MapState<i64>);
 
 impl Arguments {
     pub fn declare(streams: &mut Declarer) {

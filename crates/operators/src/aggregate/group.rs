@@ -9,7 +9,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Arguments, Slot};
 use super::pages::{DistinctPages, MAX_INLINE_VALUES};
-use crate::total::Total;
+use super::selector::Selector;
+use crate::total::{Selection, Total};
+
+/// A percentile or `mode` sorts up to this many arguments for each result. More of them move to a table.
+const MAX_SORTED_ARGUMENTS: usize = 64;
 
 /// The properties that all groups of a bolt share.
 pub(super) struct Shape {
@@ -18,6 +22,8 @@ pub(super) struct Shape {
     pub has_removals: bool,
     /// Whether the query has no keys, so that its one group exists even without rows.
     pub is_global: bool,
+    /// Whether results are computed before the input ends.
+    pub has_early_results: bool,
 }
 
 impl Shape {
@@ -25,6 +31,14 @@ impl Shape {
     #[inline]
     fn is_combined(&self, weight: i64) -> bool {
         weight > 1 && !self.has_removals
+    }
+
+    /// Returns `true` if an accumulator has grown large enough to become a [`Selection`].
+    #[inline]
+    fn needs_selection(&self, aggregate: &Aggregate, accumulator: &Accumulator) -> bool {
+        accumulator.list_len() > MAX_SORTED_ARGUMENTS
+            && self.has_early_results
+            && (aggregate.is_mode() || aggregate.percentile_position(1).is_some())
     }
 
     /// Returns the values that a row adds to a call with `DISTINCT`.
@@ -132,6 +146,16 @@ impl Call {
         }
     }
 
+    fn selection(&self) -> Option<&Selection> {
+        if let Total::Selected(selection) = &self.total { Some(selection) } else { None }
+    }
+
+    /// Returns `true` if the call has entries in [`Arguments`].
+    #[inline]
+    fn stores_arguments(&self) -> bool {
+        self.slot().is_some() || self.selection().is_some()
+    }
+
     /// Returns the [kind](Aggregate::state_kind) of the aggregates that the call could belong to.
     fn kind(&self) -> &'static str {
         if let Stored::Distinct(_) = self.stored { "set" } else { self.total.kind() }
@@ -161,11 +185,12 @@ impl Call {
         }
 
         let effective = |copies: i64| copies.clamp(0, if aggregate.is_distinct() { 1 } else { i64::MAX });
+        let can_subtract = aggregate.is_invertible() || self.selection().is_some();
         let mut is_stale = false;
         for (value, weight) in net.into_iter().filter(|(_, weight)| *weight != 0) {
             let before = arguments.add(key, (slot, aggregate), (value, weight), out)?;
             match effective(before + weight) - effective(before) {
-                copies if copies >= 0 || aggregate.is_invertible() => self.total.add(value, copies),
+                copies if copies >= 0 || can_subtract => self.total.add(value, copies),
                 // Only the removal of the least or greatest argument changes it.
                 _ if aggregate.extreme().is_some() => {
                     is_stale |= before + weight <= 0 && self.total.finish(aggregate).is_ok_and(|it| it == *value);
@@ -243,6 +268,7 @@ impl Group {
                 (Stored::Nothing, Total::Plain(set)) if aggregate.is_distinct() => {
                     *call = Call::storing_set(set, (slot, aggregate), key, stores.arguments, out)?;
                 }
+                (Stored::Nothing, Total::Selected(_)) => call.stored = Stored::Removable { slot, base: None },
                 (Stored::Nothing, Total::Plain(total)) if !aggregate.is_invertible() => {
                     call.stored = Stored::Removable { slot, base: Some(Box::new(total.clone())) };
                 }
@@ -298,13 +324,15 @@ impl Group {
             }
         }
 
+        let mut needs_selection = false;
         for (call, aggregate) in self.calls.iter_mut().zip(&shape.aggregates) {
             if let Total::Plain(accumulator) = &mut call.total {
                 aggregate.discard_excess(accumulator);
+                needs_selection |= shape.needs_selection(aggregate, accumulator);
             }
         }
 
-        Ok(self.needs_pages() || self.calls.iter().any(|call| call.slot().is_some()))
+        Ok(needs_selection || self.needs_pages() || self.calls.iter().any(Call::stores_arguments))
     }
 
     /// Returns `true` if the group's sets are in pages, or have grown large enough to move there.
@@ -315,7 +343,7 @@ impl Group {
             match &call.total {
                 Total::Plain(set) if set.is_paged() => return true,
                 Total::Plain(set) => values += set.distinct_len().unwrap_or(0),
-                Total::Floats { .. } | Total::Decimals(_) => {}
+                Total::Floats { .. } | Total::Decimals(_) | Total::Selected(_) => {}
             }
         }
 
@@ -346,7 +374,27 @@ impl Group {
             }
         }
 
+        self.select(shape, key, stores.arguments, out)?;
         if self.needs_pages() { self.page(shape, changes, key, &mut stores.pages, out) } else { Ok(()) }
+    }
+
+    /// Brings the large percentiles and modes up to date.
+    fn select(&mut self, shape: &Shape, key: &[Value], arguments: Arguments, out: &mut Collector<'_>) -> Result {
+        for (index, aggregate) in shape.aggregates.iter().enumerate() {
+            if let Total::Plain(list) = &self.calls[index].total
+                && shape.needs_selection(aggregate, list)
+            {
+                let number = self.calls.iter().filter_map(Call::selection).map(|it| it.number + 1).max().unwrap_or(0);
+                let pending = list.arguments().into_iter().map(|argument| (argument, 1)).collect();
+                self.calls[index].total =
+                    Total::Selected(Box::new(Selection { number, pending, ..Selection::default() }));
+            }
+
+            if let Total::Selected(selection) = &mut self.calls[index].total {
+                Selector::new(arguments, key, aggregate, selection).settle(out)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the new values of paged sets, and all values of the others, to the pages.
@@ -383,7 +431,7 @@ impl Group {
         if self.is_paged() {
             stores.pages.remove(key, out)?;
         }
-        if self.calls.iter().any(|call| call.slot().is_some()) {
+        if self.calls.iter().any(Call::stores_arguments) {
             stores.arguments.clear(key, out)?;
         }
         Ok(())

@@ -10,6 +10,7 @@ mod latest;
 mod legacy;
 mod pages;
 mod partial;
+mod selector;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -341,6 +342,7 @@ impl Builtin for AggregateBolt {
             aggregates: aggregation.aggregates.clone(),
             has_removals: node.input.is_retract(),
             is_global: *is_global,
+            has_early_results: node.emit != Emit::AtEnd,
         };
 
         let needs_each_row = node.output.is_upsert() && has_row_readers(context, context.component());

@@ -102,6 +102,10 @@ impl Batch {
         self.rows.len() >= MAX_ROWS || self.bytes >= MAX_BYTES
     }
 
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

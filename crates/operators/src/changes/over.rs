@@ -1,6 +1,5 @@
 //! The bolt for calls with `OVER`, and for Top N without a window.
 
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use squall_sql::physical::{Edge, Emit, OverCall, OverMode, OverWindow};
 use super::Output;
 use super::batch::{Batch, Changes, split_weight};
 use super::frames::{Past, evaluate};
+use super::marks::{Marks, Start};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
 use crate::builtin::Builtin;
@@ -21,6 +21,9 @@ use crate::closed::ClosedPartitions;
 use crate::expiry::Deadlines;
 use crate::setup::Planned;
 use crate::transform::{Checked, event_time, timestamp};
+
+/// After an update that has read more rows of one partition than this, changes wait for the next barrier.
+const MAX_CHEAP_ROWS: usize = 1_024;
 
 /// The progress of a partition whose rows are processed in the order of time.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -53,6 +56,11 @@ pub(crate) struct OverBolt {
     /// Whether the store expires the rows and the progress, so that those in use must be written again.
     renews: bool,
     batch: Batch,
+    marks: Marks,
+    /// The most rows of one partition that the last batch has read again. The next batch may grow to that size, so
+    /// that its rows share the cost.
+    reread: usize,
+    has_barriers: bool,
 }
 
 /// Returns a row's time, which is its first sort key.
@@ -81,12 +89,12 @@ impl OverBolt {
         }
     }
 
-    /// Emits the difference between the results for two versions of a partition.
-    fn emit_difference(&mut self, versions: [&Entries; 2], out: &mut Collector<'_>) {
+    /// Emits the difference between the results for two versions of a partition, which begin at `start`.
+    fn emit_difference(&mut self, versions: [&Entries; 2], start: &Start, out: &mut Collector<'_>) {
         let is_final = self.over.mode != OverMode::Updating || self.output.node().emit == Emit::AtEnd;
         let [before, after] = versions.map(|entries| {
             let (sorts, rows) = rows(&self.over, entries);
-            let results = evaluate(&self.over, &rows, 0, &mut Past::default(), is_final);
+            let results = evaluate(&self.over, &rows, start.context, &mut start.past.clone(), is_final);
             Vec::from_iter(results.into_iter().map(|(row, results)| ((sorts[row], results), rows[row])))
         });
         let (mut after, mut added) = (after.into_iter().peekable(), Vec::new());
@@ -103,6 +111,8 @@ impl OverBolt {
         if self.batch.is_empty() {
             return Ok(());
         }
+
+        self.reread = 0;
         let batch = std::mem::take(&mut self.batch);
         let updated = batch.iter().try_for_each(|changes| self.update(&changes, out));
         self.batch = batch.cleared();
@@ -149,16 +159,7 @@ impl OverBolt {
         }
         match over.mode {
             OverMode::Updating if waits_for_end => self.store(key, net, out)?,
-            OverMode::Updating => {
-                let before = partitions.load(&over, key, &Unbounded, out)?;
-                let after = if self.has_removals() {
-                    partitions.add(key, &net, out)?;
-                    partitions.load(&over, key, &Unbounded, out)?
-                } else {
-                    partitions.append(&over, key, &before, net, out)?
-                };
-                self.emit_difference([&before, &after], out);
-            }
+            OverMode::Updating => self.revise(key, net, out)?,
             OverMode::Window { key: window, offset } => {
                 self.store(key, net, out)?;
                 timers.set(out, key, Timestamp::from_micros(event_time(&key[window])? + offset + 1))?;
@@ -175,6 +176,26 @@ impl OverBolt {
         Ok(())
     }
 
+    /// Adds changes to a partition, and emits those of its results.
+    fn revise(&mut self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
+        let partitions = self.state.partitions;
+        let Some(first) = changes.values().find(|change| change.copies != 0) else { return Ok(()) };
+        let start = self.marks.rewind(&self.over, key, &first.row);
+
+        let before = partitions.load(&self.over, key, &start.sort.., out)?;
+        let after = if self.has_removals() {
+            partitions.add(key, &changes, out)?;
+            partitions.load(&self.over, key, &start.sort.., out)?
+        } else {
+            partitions.append(&self.over, key, &before, changes, out)?
+        };
+        self.emit_difference([&before, &after], &start, out);
+
+        self.reread = self.reread.max(before.len());
+        self.marks.extend(&self.over, key, start, &after, out);
+        Ok(())
+    }
+
     /// Adds changes to a partition whose results are emitted later.
     fn store(&self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
         let partitions = self.state.partitions;
@@ -182,7 +203,7 @@ impl OverBolt {
             return partitions.add(key, &changes, out);
         }
 
-        let before = partitions.load(&self.over, key, &Unbounded, out)?;
+        let before = partitions.load(&self.over, key, .., out)?;
         partitions.append(&self.over, key, &before, changes, out).map(drop)
     }
 
@@ -193,7 +214,7 @@ impl OverBolt {
 
         let end = sort_key(&over, &[timestamp(until)]);
         let unlimited = OverWindow { limit: None, ..(*over).clone() };
-        let entries = partitions.load(&unlimited, key, &Excluded(end.clone()), out)?;
+        let entries = partitions.load(&unlimited, key, ..&end, out)?;
         let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
         let (_, all) = rows(&unlimited, &entries);
         let first = all.partition_point(|row| Some(time_of(row)) <= last);
@@ -261,7 +282,7 @@ impl OverBolt {
         if !self.has_removals() {
             cut(&self.over, &mut after);
         }
-        self.emit_difference([&before, &after], out);
+        self.emit_difference([&before, &after], &Start::default(), out);
         progress.remove(out, key)?;
         let copies = |Entry { row, copies }| std::iter::repeat_n(row, copies as usize);
         let rows = || after.into_values().flat_map(copies).collect();
@@ -274,7 +295,7 @@ impl OverBolt {
         self.state.progress.remove(out, key)?;
 
         if self.output.node().emit != Emit::AtEnd {
-            self.emit_difference([&entries, &Entries::new()], out);
+            self.emit_difference([&entries, &Entries::new()], &Start::default(), out);
         }
         Ok(())
     }
@@ -349,6 +370,9 @@ impl Builtin for OverBolt {
             deadlines,
             renews: ttl.is_some(),
             batch: Batch::default(),
+            marks: Marks::default(),
+            reread: 0,
+            has_barriers: super::has_barriers(context),
             output: Output::open(setup, context)?,
         })
     }
@@ -361,7 +385,9 @@ impl Builtin for OverBolt {
         let (row, weight) = split_weight(tuple.values())?;
         let (key, row) = row.split_at(self.keys);
         let is_on_time = self.admit(key, row, out)?;
-        if is_on_time && self.batch.add(out.key_group(), key, row, weight) { self.process(out) } else { Ok(()) }
+
+        let is_full = is_on_time && self.batch.add(out.key_group(), key, row, weight);
+        if is_full && self.batch.len() >= self.reread { self.process(out) } else { Ok(()) }
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
@@ -386,21 +412,30 @@ impl Builtin for OverBolt {
             OverMode::Window { .. } => self.close_window(key, timer.at().micros(), out),
             // The input has ended, and nothing has been emitted yet.
             OverMode::Updating => {
-                let entries = self.state.partitions.load(&self.over, key, &Unbounded, out)?;
-                self.emit_difference([&Entries::new(), &entries], out);
+                let entries = self.state.partitions.load(&self.over, key, .., out)?;
+                self.emit_difference([&Entries::new(), &entries], &Start::default(), out);
                 Ok(())
             }
         }
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        self.process(out)?;
+        let waits = self.reread > MAX_CHEAP_ROWS && self.has_barriers && !out.is_at_barrier();
+        if !waits || out.current_watermark() == Some(Timestamp::MAX) {
+            self.process(out)?;
+        }
+
         self.late.iter_mut().for_each(LateRows::report);
         self.output.flush(out);
         Ok(())
     }
 
-    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+    fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
+        // A reader may finish its output at the end of input.
+        if watermark == Timestamp::MAX {
+            self.process(out)?;
+        }
+
         self.output.flush(out);
         self.closed.iter_mut().try_for_each(|closed| closed.sweep(out))
     }

@@ -1,7 +1,8 @@
 //! The stored rows of the partitions of an `OVER`, in their sort order.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{self, Excluded, Unbounded};
+use std::ops::Bound::Excluded;
+use std::ops::RangeBounds;
 
 use squall::{Collector, MapState, Result, SortKey, Value};
 use squall_sql::physical::{OverWindow, Ranking};
@@ -68,18 +69,20 @@ pub(super) fn cut(over: &OverWindow, entries: &mut Entries) -> bool {
 pub(super) struct Partitions(pub MapState<i64>);
 
 impl Partitions {
-    /// Reads the rows before `end` that are within the limit.
+    /// Reads the rows in `range` that are within the limit.
     pub fn load(
         self,
         over: &OverWindow,
         key: &[Value],
-        end: &Bound<SortKey>,
+        range: impl RangeBounds<SortKey>,
         out: &mut Collector<'_>,
     ) -> Result<Entries> {
-        let (mut entries, mut start, mut page) =
-            (Entries::new(), Unbounded, over.limit.map_or(PAGE, |limit| limit.last + 1));
+        let mut entries = Entries::new();
+        let mut start = range.start_bound().cloned();
+        let mut page = over.limit.map_or(PAGE, |limit| limit.last + 1);
+
         loop {
-            let stored = self.0.scan(out, key, (start, end.clone()), page)?;
+            let stored = self.0.scan(out, key, (start, range.end_bound().cloned()), page)?;
             let last = stored.last().filter(|_| stored.len() == page).map(|(sort, _)| sort.clone());
             for (sort, copies) in stored.into_iter().filter(|(_, copies)| *copies > 0) {
                 let row = decode(over, &sort).collect();

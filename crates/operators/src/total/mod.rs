@@ -1,12 +1,14 @@
 //! The running result of one aggregate.
 
 mod exact_sum;
+mod selection;
 
 use serde::{Deserialize, Serialize};
 use squall::Value;
 use squall_sql::physical::{Accumulator, Aggregate, AggregateError, DecimalSum};
 
 pub(crate) use self::exact_sum::ExactSum;
+pub(crate) use self::selection::Selection;
 
 /// The running result of one aggregate, over the arguments that count. Sums are exact, so they depend neither on the
 /// order of the rows nor on rows that were removed again.
@@ -17,6 +19,7 @@ pub(crate) enum Total {
     Plain(Accumulator),
     Floats { count: i64, sum: Box<ExactSum> },
     Decimals(Box<DecimalSum>),
+    Selected(Box<Selection>),
 }
 
 impl Total {
@@ -47,10 +50,12 @@ impl Total {
         match self {
             Self::Plain(accumulator) => accumulator.kind(),
             Self::Floats { .. } | Self::Decimals(_) => "sum",
+            Self::Selected(_) => "items",
         }
     }
 
-    /// Adds an argument `copies` times. That number may be negative if the aggregate is invertible.
+    /// Adds an argument `copies` times. That number may be negative if the aggregate is invertible, or the
+    /// total is a selection.
     #[inline]
     pub fn add(&mut self, value: &Value, copies: i64) {
         match self {
@@ -63,6 +68,8 @@ impl Total {
                 }
             }
             Self::Decimals(sum) => sum.add(value, copies),
+            Self::Selected(_) if value.is_null() || copies == 0 => {}
+            Self::Selected(selection) => selection.pending.push((value.clone(), copies)),
         }
     }
 
@@ -94,6 +101,7 @@ impl Total {
                 aggregate.finish(&accumulator)
             }
             Self::Decimals(sum) => aggregate.finish(&sum.accumulator()),
+            Self::Selected(selection) => Ok(selection.result.clone()),
         }
     }
 }

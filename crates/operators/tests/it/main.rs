@@ -11,6 +11,7 @@ mod event_time;
 mod functions;
 mod growth;
 mod idle;
+mod incremental;
 mod learning;
 mod log;
 #[cfg(feature = "onnx")]

@@ -1,0 +1,194 @@
+//! Follows a percentile or the `mode` of a large group, and reads only a few entries for each change.
+//!
+//! Each distinct argument has two entries with its copies. One is in the aggregate's order. Because a table can only be
+//! scanned forwards, the other is in the reverse order for a percentile, and in descending frequency for `mode`.
+
+use std::ops::Bound::{self, Excluded, Included};
+
+use squall::{Collector, MapState, Result, SortKey, Value};
+use squall_sql::physical::Aggregate;
+
+use super::arguments::Arguments;
+use crate::total::Selection;
+
+/// The most entries that are read at a time.
+const PAGE: i64 = 1_024;
+const MALFORMED: &str = "the stored arguments of a percentile or mode are malformed";
+
+/// The orders of the entries. Their numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Forward = 0,
+    Backward = 1,
+    Frequency = 2,
+}
+
+/// One call's selection, with the table that has its arguments.
+pub(super) struct Selector<'a> {
+    table: MapState<i64>,
+    key: &'a [Value],
+    aggregate: &'a Aggregate,
+    selection: &'a mut Selection,
+}
+
+impl<'a> Selector<'a> {
+    pub fn new(arguments: Arguments, key: &'a [Value], aggregate: &'a Aggregate, selection: &'a mut Selection) -> Self {
+        Self { table: arguments.0, key, aggregate, selection }
+    }
+
+    /// Stores the pending changes, and selects the new result.
+    pub fn settle(mut self, out: &mut Collector<'_>) -> Result {
+        let pending = std::mem::take(&mut self.selection.pending);
+        if pending.is_empty() {
+            return Ok(());
+        }
+
+        for (argument, copies) in pending {
+            self.add(argument, copies, out)?;
+        }
+
+        if self.selection.count == 0 {
+            *self.selection = Selection { number: self.selection.number, ..Selection::default() };
+            return Ok(());
+        }
+        match self.aggregate.percentile_position(self.selection.count as usize) {
+            Some(position) => self.select_position(position as i64, out),
+            None => self.select_mode(out),
+        }
+    }
+
+    /// Returns the first part of the sort keys in an order. It is negative, unlike the slots that share the table.
+    fn prefix(&self, order: Order) -> i64 {
+        -1 - 3 * self.selection.number - order as i64
+    }
+
+    fn is_descending(&self, order: Order) -> bool {
+        self.aggregate.sorts_descending() != (order == Order::Backward)
+    }
+
+    /// Returns an argument's sort key. It depends on `copies` only in the order of frequency.
+    fn sort_key(&self, order: Order, argument: &Value, copies: i64) -> SortKey {
+        let mut sort = SortKey::with_room_for(std::slice::from_ref(argument)).int(self.prefix(order));
+        if order == Order::Frequency {
+            sort = sort.int(-copies);
+        }
+        sort.ordered(argument, self.is_descending(order), false)
+    }
+
+    /// Returns the sort key of the selected argument, which may have been removed.
+    fn cursor(&self, order: Order) -> SortKey {
+        self.sort_key(order, &self.selection.argument, self.selection.rank)
+    }
+
+    /// Returns between one and `limit` arguments from `start` on, with their copies.
+    fn read(
+        &self,
+        order: Order,
+        start: Bound<SortKey>,
+        limit: i64,
+        out: &mut Collector<'_>,
+    ) -> Result<Vec<(Value, i64)>> {
+        let end = Excluded(SortKey::new().int(self.prefix(order) + 1));
+        let entries = self.table.scan(out, self.key, (start, end), limit.min(PAGE) as usize)?;
+
+        let decode = |(sort, copies): (SortKey, i64)| {
+            let mut reader = sort.reader();
+            reader.int()?;
+            if order == Order::Frequency {
+                reader.int()?;
+            }
+            Some((reader.ordered(self.is_descending(order))?, copies))
+        };
+        let arguments: Option<Vec<_>> = entries.into_iter().map(decode).collect();
+        arguments.filter(|it| !it.is_empty()).ok_or_else(|| MALFORMED.into())
+    }
+
+    fn write(&self, sort: &SortKey, before: i64, after: i64, out: &mut Collector<'_>) -> Result {
+        match (before, after) {
+            (0, 0) => {}
+            (0, _) => self.table.insert_new(out, self.key, sort, &after)?,
+            (_, 0) => _ = self.table.remove(out, self.key, sort)?,
+            _ => self.table.insert(out, self.key, sort, &after)?,
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, argument: Value, copies: i64, out: &mut Collector<'_>) -> Result {
+        let sort = self.sort_key(Order::Forward, &argument, 0);
+        let before = self.table.get(out, self.key, &sort)?.unwrap_or(0);
+        let after = before + copies;
+        self.write(&sort, before, after, out)?;
+        self.selection.count += copies;
+
+        if self.aggregate.is_mode() {
+            let ranked = self.sort_key(Order::Frequency, &argument, after);
+            self.write(&self.sort_key(Order::Frequency, &argument, before), before, 0, out)?;
+            self.write(&ranked, 0, after, out)?;
+
+            // No entry precedes the cursor, so a scan from there does not step over the earlier modes' removed entries.
+            if ranked < self.cursor(Order::Frequency) {
+                self.selection.argument = argument;
+                self.selection.rank = after;
+            }
+            return Ok(());
+        }
+
+        self.write(&self.sort_key(Order::Backward, &argument, 0), before, after, out)?;
+        if self.selection.argument.is_null() {
+            self.selection.argument = argument;
+        } else if self.aggregate.compare_arguments(&argument, &self.selection.argument).is_lt() {
+            self.selection.rank += copies;
+        }
+        Ok(())
+    }
+
+    fn select_mode(&mut self, out: &mut Collector<'_>) -> Result {
+        let start = Included(self.cursor(Order::Frequency));
+        let (argument, copies) = self.read(Order::Frequency, start, 1, out)?.swap_remove(0);
+
+        self.selection.result = self.aggregate.select(1, &argument, &argument);
+        self.selection.argument = argument;
+        self.selection.rank = copies;
+        Ok(())
+    }
+
+    /// Moves the cursor backwards until at most `position` arguments precede it.
+    fn rewind(&mut self, position: i64, out: &mut Collector<'_>) -> Result {
+        while self.selection.rank > position {
+            let start = Excluded(self.cursor(Order::Backward));
+            for (argument, copies) in self.read(Order::Backward, start, self.selection.rank - position, out)? {
+                if self.selection.rank > position {
+                    self.selection.argument = argument;
+                    self.selection.rank -= copies;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn select_position(&mut self, position: i64, out: &mut Collector<'_>) -> Result {
+        self.rewind(position, out)?;
+
+        // An interpolated percentile also needs the next argument.
+        let count = self.selection.count;
+        let next = (position + 1).min(count - 1);
+        let mut passed = self.selection.rank;
+        let mut start = Included(self.cursor(Order::Forward));
+
+        loop {
+            for (argument, copies) in self.read(Order::Forward, start, next - passed + 1, out)? {
+                if passed <= position {
+                    self.selection.argument.clone_from(&argument);
+                    self.selection.rank = passed;
+                }
+
+                passed += copies;
+                if passed > next {
+                    self.selection.result = self.aggregate.select(count as usize, &self.selection.argument, &argument);
+                    return Ok(());
+                }
+            }
+            start = Excluded(self.cursor(Order::Forward));
+        }
+    }
+}

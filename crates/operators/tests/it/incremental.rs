@@ -1,0 +1,139 @@
+//! Large groups and partitions, whose results are updated without reading all their rows.
+
+use std::time::Duration;
+
+use squall::testing::{CompleteOptions, Completed, Mock, complete_topology};
+use squall::{Checkpoints, Value};
+use squall_operators::CHANGES;
+use squall_sql::Revision;
+
+use crate::common::{Pipeline, event, plan, result, rows};
+use crate::oracle::Random;
+
+/// Each row of this input replaces the previous one with its `id`.
+const REPLACED: &str = "(SELECT DISTINCT ON (id) * FROM a ORDER BY id, at DESC)";
+
+/// Returns rows whose `id` mostly ascends, with peers, duplicates and a few that are far behind.
+fn nearly_sorted(count: i64) -> Vec<Vec<Value>> {
+    let mut random = Random(1);
+    let mut rows = Vec::new();
+
+    for at in 0..count {
+        let delay = if random.below(25) == 0 { random.below(150) } else { random.below(4) };
+        let mut row = event("x", random.below(30), at);
+        row[0] = (at - delay).into();
+        row[3] = (random.below(9) > 0).then(|| random.below(999) as f64 / 10.0).into();
+        rows.extend(vec![row; if random.below(6) == 0 { 2 } else { 1 }]);
+    }
+    rows
+}
+
+/// Emits `size` rows every 150 ms.
+fn paced(rows: &[Vec<Value>], size: usize) -> Mock {
+    let emit = |mock, rows: &[Vec<Value>]| rows.iter().cloned().fold(mock, Mock::row).wait(Duration::from_millis(150));
+    rows.chunks(size).fold(Mock::new(), emit)
+}
+
+/// Runs a query with a checkpoint each second, and a crash after 4.5 s if the input lasts that long.
+fn run(sql: &str, revision: Revision, input: Mock) -> Completed {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.catalog.env.set_revision(revision);
+
+    let mut builder = pipeline.query("q", sql).builder;
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+    let options = CompleteOptions::new().mock("a", input).mock("b", Mock::new());
+    complete_topology(builder, options.crash_at(Duration::from_millis(4_500))).expect("it runs")
+}
+
+#[test]
+fn a_resumed_over_gives_exactly_the_results_of_one_pass() {
+    let input = nearly_sorted(300);
+    let framed = "sum(x) OVER w, stddev(x) OVER w, max(n) OVER w, first_value(x) OVER w, last_value(x) OVER w";
+
+    for (calls, frame) in [
+        ("row_number() OVER w, rank() OVER w, dense_rank() OVER w", ""),
+        ("lag(x, 3) OVER w, lead(x, 2) OVER w", ""),
+        ("median(x) OVER w, count(DISTINCT n) OVER w", "ROWS 35 PRECEDING"),
+        ("ntile(3) OVER w", ""),
+        (framed, ""),
+        (framed, "ROWS BETWEEN 40 PRECEDING AND 2 FOLLOWING"),
+        (framed, "ROWS BETWEEN UNBOUNDED PRECEDING AND 40 PRECEDING"),
+        (framed, "RANGE BETWEEN 2 FOLLOWING AND 5 FOLLOWING"),
+        (framed, "RANGE BETWEEN 30 PRECEDING AND 2 PRECEDING"),
+    ] {
+        for (from, revision) in [("a", Revision::First), ("a", Revision::LATEST), (REPLACED, Revision::LATEST)] {
+            let sql = format!("SELECT id, {calls} FROM {from} t WINDOW w AS (ORDER BY id {frame})");
+            let [resumed, whole] = [paced(&input, 7), Mock::rows(input.clone())]
+                .map(|input| result(&run(&sql, revision, input), "q", plan(&sql).output()));
+
+            assert!(whole.len() > 150 && resumed == whole, "{sql} in {revision:?}");
+        }
+    }
+}
+
+#[test]
+fn a_large_partition_whose_results_all_change_is_computed_once_for_each_checkpoint() {
+    let sql = "SELECT n, count(*) OVER () FROM a";
+    let large = Mock::rows((0..1_100).map(|n| event("x", n, 0)));
+    let input = (1_100..1_140).fold(large, |mock, n| mock.wait(Duration::from_millis(150)).row(event("x", n, 0)));
+    let done = run(sql, Revision::LATEST, input);
+
+    let versions = done.rows("q", CHANGES).iter().filter(|row| row.values()[0] == 0.into()).count() / 2;
+    assert!((4..15).contains(&versions), "{versions}");
+    assert_eq!(result(&done, "q", plan(sql).output()), Vec::from_iter((0..1_140).map(|n| [n, 1_140].map(Value::Int))));
+}
+
+const SELECTIONS: &str = "median(x) AS a, median(DISTINCT x) AS b, mode(n) AS c, median(n) AS d, \
+    mode() WITHIN GROUP (ORDER BY x DESC) AS e, percentile_cont(0.9) WITHIN GROUP (ORDER BY id DESC) AS f, \
+    percentile_disc(0) WITHIN GROUP (ORDER BY x::text) AS g, percentile_cont(1) WITHIN GROUP (ORDER BY x) AS h";
+
+/// Returns the results of [`SELECTIONS`] in one window, which sorts all arguments.
+fn sorted_results(input: &[Vec<Value>]) -> Vec<Vec<Value>> {
+    let sql = format!("SELECT {SELECTIONS} FROM TUMBLE(a, at, '1 day') GROUP BY window_end");
+    rows(&crate::common::run(&sql, Mock::rows(input.to_vec())), "q")
+}
+
+#[test]
+fn percentiles_and_modes_follow_each_appended_row() {
+    let input = nearly_sorted(300);
+    let results = rows(&run(&format!("SELECT {SELECTIONS} FROM a"), Revision::LATEST, paced(&input, 7)), "q");
+
+    for last in (60..input.len()).step_by(13) {
+        assert_eq!(results[last..=last], sorted_results(&input[..=last]), "after row {last}");
+    }
+}
+
+#[test]
+fn percentiles_and_modes_follow_removals() {
+    let sql = format!("SELECT {SELECTIONS} FROM {REPLACED} t");
+    let mut random = Random(2);
+
+    for (count, size) in [(100, 7), (2_500, 2_500)] {
+        let mut input = Vec::new();
+
+        // Each round replaces all rows. The values of `x` rise, fall, vanish and return.
+        for (round, offset) in (0..).zip([Some(0), Some(90_000), Some(-90_000), None, Some(0)]) {
+            for id in 0..count {
+                let mut row = event("x", random.below(30), round);
+                row[0] = id.into();
+                row[3] = offset.map(|offset| (offset + random.below(9 * count)) as f64).into();
+                input.push(row);
+            }
+
+            let done = run(&sql, Revision::LATEST, paced(&input, size));
+            let current = &input[input.len() - count as usize..];
+            assert_eq!(result(&done, "q", plan(&sql).output()), sorted_results(current), "round {round} of {count}");
+        }
+    }
+}
+
+#[test]
+fn an_expired_group_leaves_no_argument_of_its_median() {
+    let early = Mock::rows((0..200).map(|n| event("x", n, 0))).wait(Duration::from_secs(100));
+    let input = (0..=100).fold(early, |mock, n| mock.row(event("x", 3 * n, 0)));
+
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.ttl = Some(Duration::from_secs(60));
+    let done = pipeline.query("q", "SELECT k, median(n) FROM a GROUP BY k").run(input, Mock::new());
+    assert_eq!(rows(&done, "q").pop(), Some(vec!["x".into(), 150.0.into()]));
+}
