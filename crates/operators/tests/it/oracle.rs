@@ -484,6 +484,8 @@ fn exact_numbers_orders_and_subqueries() {
         "SELECT string_agg(id::text, ',') FROM (SELECT id FROM o ORDER BY x DESC, id LIMIT 7) t",
         "SELECT id, row_number() OVER () FROM (SELECT id FROM o ORDER BY n, id DESC LIMIT 7) t",
         "SELECT o.id, p.id, q.id FROM o, p, o AS q WHERE o.k = q.k AND p.n = q.n AND o.id < p.id",
+        "SELECT o.id, a.n, b.x, c.k, p.id FROM o, a, b, a AS c, p \
+         WHERE o.id = a.id AND a.n = b.id AND b.n = c.id AND o.k = p.k AND p.x < b.x",
         "SELECT o.id, p.id FROM o LEFT JOIN p ON (o.k = p.k AND o.n < 3) OR (p.k = o.k AND (p.n > 9 OR p.x < 9))",
         "SELECT id, (SELECT x FROM p WHERE p.k = o.k AND p.at < o.at ORDER BY at DESC, id LIMIT 1) FROM o",
         "SELECT id, (SELECT count(*) FROM p WHERE p.n < o.n OR o.n IS NULL) FROM o",

@@ -1,4 +1,5 @@
-//! Orders inner joins so that each has a key. It keeps the order of `FROM` as far as possible, and needs no statistics.
+//! Orders inner joins so that each has a key, and so that a long chain drops rows early. It keeps the order of `FROM`
+//! as far as possible, and needs no statistics.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -7,7 +8,10 @@ use super::push_filters::join;
 use crate::plan::nodes::{Join, JoinKind, Kind, Node, Plan, Strategy, select};
 use crate::plan::predicate::Predicate;
 
-/// Returns the plan with fewer joins that lack a key, if another order has fewer.
+/// The order of fewer inputs does not depend on their filters, so that an edit of a filter keeps their state.
+const MIN_LONG_CHAIN: usize = 5;
+
+/// Returns the plan with its joins in a better order, if there is one.
 pub(in crate::plan) fn order_joins(plan: &Plan) -> Option<Plan> {
     if let Some(ordered) = Chain::of(plan).ordered() {
         return Some(ordered);
@@ -48,6 +52,14 @@ fn is_small(plan: &Node) -> bool {
         _ if plan.is_identified_by(&[]) => true,
         Kind::Values(..) => true,
         Kind::Filter(input, _) | Kind::Project(input, _) | Kind::Extend(input, ..) => is_small(input),
+        _ => false,
+    }
+}
+
+fn is_filtered(plan: &Node) -> bool {
+    match &plan.kind {
+        Kind::Filter(..) => true,
+        Kind::Project(input, _) => is_filtered(input),
         _ => false,
     }
 }
@@ -94,16 +106,34 @@ impl Chain {
         operands.any(|(a, b)| reads(a.0.columns(), joined) && reads(b.0.columns(), &[next]))
     }
 
-    fn ordered(mut self) -> Option<Plan> {
+    /// Returns `true` if an input should be joined as soon as it has a key.
+    fn is_preferred(&self, input: usize) -> bool {
+        let input = &self.inputs[input];
+
+        // The joins after an updating input cannot expire, and an interval join would drop late rows.
+        let may_be_interval = input.times.iter().any(|time| time.event || time.window.is_some())
+            && self.predicates.iter().any(|it| it.bounds.iter().any(Option::is_some));
+        self.inputs.len() >= MIN_LONG_CHAIN && is_filtered(input) && !input.updates && !may_be_interval
+    }
+
+    /// Returns the positions of the inputs in a better order, if there is one.
+    fn better_order(&self) -> Option<Vec<usize>> {
         let mut order = vec![0];
         let mut rest = Vec::from_iter(1..self.inputs.len());
-        let mut allowed = self.crosses.checked_sub(1)?;
+        let mut crosses = 0;
+
         while !rest.is_empty() {
-            let next = rest.iter().position(|next| self.has_key(&order, *next));
-            allowed = allowed.checked_sub(usize::from(next.is_none()))?;
+            let keyed = (0..rest.len()).filter(|next| self.has_key(&order, rest[*next]));
+            let next = keyed.min_by_key(|next| !self.is_preferred(rest[*next]));
+            crosses += usize::from(next.is_none());
             order.push(rest.remove(next.unwrap_or(0)));
         }
-        (!order.is_sorted()).then_some(())?;
+
+        (!order.is_sorted() && (crosses == 0 || crosses < self.crosses)).then_some(order)
+    }
+
+    fn ordered(mut self) -> Option<Plan> {
+        let order = self.better_order()?;
 
         let mut columns = Vec::from_iter(0..self.owners.len());
         columns.sort_by_key(|column| order.iter().position(|input| *input == self.owners[*column]));
