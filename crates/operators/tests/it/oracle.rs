@@ -91,6 +91,7 @@ pub struct Oracle {
     a: Mock,
     b: Mock,
     must_stream: bool,
+    memory: Option<&'static str>,
 }
 
 impl Oracle {
@@ -105,7 +106,7 @@ impl Oracle {
             postgres.psql(&format!("CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES {values};"));
         }
         postgres.psql(WINDOWS);
-        Self { postgres, a, b, must_stream: true }
+        Self { postgres, a, b, must_stream: true, memory: None }
     }
 
     /// Starts an oracle for queries that may emit all their results at once.
@@ -116,6 +117,7 @@ impl Oracle {
     /// Runs queries named `q1`, `q2` and so on, and compares the results of the last one with `batch`.
     pub fn chain(&self, queries: &[&str], batch: &str) {
         let mut pipeline = Pipeline::new(2, 3);
+        pipeline.memory = self.memory.unwrap_or(pipeline.memory);
         pipeline.options.changes = queries.len() > 1;
         (pipeline.options.parallelism, pipeline.options.tasks) = (Some(3), Some(5));
         let names: Vec<_> = (1..=queries.len()).map(|number| format!("q{number}")).collect();
@@ -301,7 +303,8 @@ fn joins_match_postgres() {
 
 #[test]
 fn range_joins_match_postgres() {
-    let oracle = Oracle::start(6);
+    // The indexes must fit in the budget.
+    let oracle = Oracle { memory: Some("1MiB"), ..Oracle::start(6) };
     let near = "a.id BETWEEN b.id - 1 AND b.id + b.n";
 
     for (kind, on) in [
@@ -486,6 +489,8 @@ fn exact_numbers_orders_and_subqueries() {
         "SELECT string_agg(id::text, ',') FROM (SELECT id FROM o ORDER BY x DESC, id LIMIT 7) t",
         "SELECT id, row_number() OVER () FROM (SELECT id FROM o ORDER BY n, id DESC LIMIT 7) t",
         "SELECT o.id, p.id, q.id FROM o, p, o AS q WHERE o.k = q.k AND p.n = q.n AND o.id < p.id",
+        "SELECT o.id, a.n, b.x, c.k, p.id FROM o, a, b, a AS c, p \
+         WHERE o.id = a.id AND a.n = b.id AND b.n = c.id AND o.k = p.k AND p.x < b.x",
         "SELECT o.id, p.id FROM o LEFT JOIN p ON (o.k = p.k AND o.n < 3) OR (p.k = o.k AND (p.n > 9 OR p.x < 9))",
         "SELECT id, (SELECT x FROM p WHERE p.k = o.k AND p.at < o.at ORDER BY at DESC, id LIMIT 1) FROM o",
         "SELECT id, (SELECT count(*) FROM p WHERE p.n < o.n OR o.n IS NULL) FROM o",
