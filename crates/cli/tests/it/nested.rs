@@ -87,13 +87,14 @@ fn inferred_json_stays_as_it_is_written() {
 
     check(&folder, "SELECT items->0->>'at', items->1 ? 'at' FROM 'a.jsonl' WHERE id = 1", "2026-01-02 03:04:05,false");
     assert!(check(&folder, "SELECT items[0]->>'sku' FROM 'a.jsonl' WHERE id = 1", "a").contains("count from 0"));
+    assert!(check(&folder, "SELECT items[1]->>'sku' FROM 'a.jsonl' WHERE id = 1", "b").contains("count from 0"));
     check(&folder, "SELECT u.id, u->>'id', u_id FROM 'b.jsonl'", "1,1,2");
     check(&folder, "SELECT sum(i.n) FROM 'late.jsonl', UNNEST(l) i", "2200.5");
     check(&folder, "SELECT sum(v) FROM 'late.jsonl', UNNEST(o) t(k, v)", "2200.5");
     refuse(&folder, "SELECT items[0].sku FROM 'a.jsonl'", "count from 1");
 
     folder.write("c.jsonl", r#"{"n":1,"l":["2026-01-02","2 Jan 2026"]}"#);
-    assert!(check(&folder, "SELECT l[2] FROM 'c.jsonl'", "2 Jan 2026").contains("not ISO 8601"));
+    assert!(check(&folder, "SELECT upper(l[2]) FROM 'c.jsonl'", "2 JAN 2026").contains("not ISO 8601"));
     refuse(&folder, "SELECT items.sku FROM 'a.jsonl'", "UNNEST");
 
     output(&mut sql(&folder, "--save saved.toml", "SELECT sum(i.price) FROM 'a.jsonl', UNNEST(items) i"), 0);

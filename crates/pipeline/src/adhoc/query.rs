@@ -159,6 +159,10 @@ impl AdHocQuery {
             planned = query.plan_with_any_spelling();
         }
 
+        if planned.is_ok() && query.has_json_subscripts() {
+            planned = query.plan_preferring_json();
+        }
+
         planned.or_else(|error| query.plan_untyped(error)).map_err(|error| query.with_notes(&error))?;
         query.sources.inputs.iter_mut().for_each(|input| input.note_subscripts(&query.statement.subscripted));
         Ok(query)
@@ -181,6 +185,7 @@ impl AdHocQuery {
     fn can_audit(&self) -> bool {
         self.sources.base.is_none()
             && self.statement.limit.is_none()
+            && !self.has_json_subscripts()
             && self.sources.inputs.iter().all(Input::can_audit)
     }
 
@@ -211,12 +216,35 @@ impl AdHocQuery {
         planned
     }
 
+    fn names_member(&self) -> bool {
+        self.statement.dotted.iter().any(|word| self.sources.inputs.iter().any(|input| input.has_member(word)))
+    }
+
+    /// Returns `true` if the query indexes an inferred list, and uses no syntax of nested types.
+    fn has_json_subscripts(&self) -> bool {
+        let Statement { mentions, subscripted, .. } = &self.statement;
+        let sets_types = mentions.iter().flat_map(|it| &it.hints).any(|hints| !hints.types.is_empty());
+        !sets_types && !self.names_member() && self.sources.inputs.iter().any(|input| input.has_list(subscripted))
+    }
+
+    /// Plans with plain JSON if that is valid, because such a query's subscripts count from 0 in release 0.3.
+    fn plan_preferring_json(&mut self) -> Result<(), InvalidFile> {
+        let typed = Vec::from_iter(self.sources.inputs.iter().map(|it| (it.options.fields.clone(), it.notes.len())));
+        self.adapt_inputs(|input, _| input.forget_nested_types());
+
+        self.plan().or_else(|_| {
+            for (input, (fields, notes)) in self.sources.inputs.iter_mut().zip(typed) {
+                input.options.fields = fields;
+                input.notes.truncate(notes);
+            }
+            self.plan()
+        })
+    }
+
     /// Plans a query that treats nested fields as plain JSON. A query that names members keeps its error.
     fn plan_untyped(&mut self, error: InvalidFile) -> Result<(), InvalidFile> {
         let is_misspelt = error.problems().iter().any(|it| it.message.starts_with(squall_sql::UNKNOWN_MEMBER));
-        let is_member = |word| self.sources.inputs.iter().any(|input| input.has_member(word));
-        let names_member = is_misspelt || self.statement.dotted.iter().any(is_member);
-        if names_member || !self.adapt_inputs(|input, _| input.forget_nested_types()) {
+        if is_misspelt || self.names_member() || !self.adapt_inputs(|input, _| input.forget_nested_types()) {
             return Err(error);
         }
 
