@@ -247,26 +247,13 @@ impl Driver {
                     let began = Instant::now();
                     let announced = participant.progress().barrier;
                     let bytes_before = open.bytes;
-
-                    if let Some(chunk) = self.filter.apply(chunk) {
-                        self.write(sink, chunk, &mut open).await?;
-                    } else {
-                        open.chunks += 1;
-                        let collected = self.filter.overflow(sink.batching().max_rows);
-                        self.write_collected(sink, collected, &mut open).await?;
-                    }
+                    self.write_filtered(sink, chunk, &mut open).await?;
 
                     late_bytes = if announced > arrived { late_bytes + open.bytes - bytes_before } else { 0 };
                     self.publish(&mut open, began.elapsed());
                     let batches = if parts.is_some() { 1 } else { BATCHES_BEFORE_PARTS };
                     if late_bytes > sink.batching().max_bytes.saturating_mul(batches) && sink.stages_in_parts() {
-                        let (staged, health) = (retry_call!(self, sink.stage()), self.link.health.clone());
-                        let create = || {
-                            PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
-                        };
-                        let record = parts::encode::<S>(&Arc::new(staged)).map_err(unsaved)?;
-                        let record = stager.stage(announced, record).await;
-                        parts.get_or_insert_with(create).push(record).await.map_err(unsaved)?;
+                        self.stage_part(sink, checkpoints, announced, &mut parts, &mut stager).await?;
                         late_bytes = 0;
                     }
                 }
@@ -301,6 +288,35 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Writes a chunk, unless the filter collects it.
+    async fn write_filtered<S: Sink>(&mut self, sink: &mut S, chunk: Chunk, open: &mut Open) -> Result<(), Stopped> {
+        if let Some(chunk) = self.filter.apply(chunk) {
+            return self.write(sink, chunk, open).await;
+        }
+
+        open.chunks += 1;
+        let collected = self.filter.overflow(sink.batching().max_rows);
+        self.write_collected(sink, collected, open).await
+    }
+
+    /// Stages the rows so far as a part of a checkpoint's output.
+    async fn stage_part<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+        checkpoint: u64,
+        parts: &mut Option<PartWriter>,
+        stager: &mut Stager,
+    ) -> Result<(), Stopped> {
+        let staged = Arc::new(retry_call!(self, sink.stage()));
+        let record = stager.stage(checkpoint, parts::encode::<S>(&staged).map_err(unsaved)?).await;
+        drop(staged);
+
+        let store = checkpoints.participant.store().clone();
+        let create = || PartWriter::new(checkpoints.section_writer(checkpoint), store, self.link.health.clone());
+        parts.get_or_insert_with(create).push(record).await.map_err(unsaved)
     }
 
     /// Writes rows that the filter has collected. The lane has already been told of their original chunks.
