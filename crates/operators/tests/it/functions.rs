@@ -122,7 +122,7 @@ fn places_that_cannot_wait_for_a_call_are_refused_with_a_reason() {
     for (sql, reason) in [
         ("SELECT a.id FROM a JOIN b ON f(a.n + b.n) > 1", "for each pair"),
         ("SELECT id FROM a JOIN sites ON f(floor::int) = n", "for each pair"),
-        ("SELECT f(c) FROM (SELECT count(*) AS c FROM a GROUP BY k) t", "cannot read an updating result"),
+        ("SELECT f(c) FROM (SELECT count(*) AS c FROM a) t", "cannot read an updating result"),
         ("SELECT id FROM a JOIN (VALUES (f(1))) v(n) USING (n)", "constant"),
     ] {
         let errors = squall_sql::plan(sql, &catalog).expect_err(sql);

@@ -181,8 +181,8 @@ fn difference(answers: &str, sql: &str, seed: u64) -> Option<String> {
         catalog.streams.insert(name.into(), if has_changes { schema.with_changes(None) } else { schema });
         settings = settings.mock(name, history(&mut random, has_changes).0);
     }
-    // The outer filter keeps a plain GROUP BY from emitting a row for each input row.
-    let query = match squall_sql::plan(&format!("SELECT * FROM ({sql}) q WHERE true"), &catalog) {
+    // The outer query keeps a plain GROUP BY from emitting a row for each input row.
+    let query = match squall_sql::plan(&format!("SELECT * FROM ({sql}) q"), &catalog) {
         Ok(query) => query,
         Err(errors) => return Some(format!("{errors:?}")),
     };

@@ -88,7 +88,7 @@ fn an_updating_aggregate_gives_the_same_result_whether_or_not_its_rows_are_combi
     };
     let run = |extra: &str| {
         let list = "k, count(*) AS c, count(x) AS d, sum(x) AS s, avg(x) AS m, avg(n) AS a, min(n) AS l, max(x) AS h";
-        let sql = format!("SELECT * FROM (SELECT {list}{extra} FROM a GROUP BY k) t WHERE true");
+        let sql = format!("SELECT * FROM (SELECT {list}{extra} FROM a GROUP BY k) t");
         let done = Pipeline::new(1, 2).query("q", &sql).run(Mock::rows((0..9_000).map(row)), Mock::new());
         let results = result(&done, "q", plan(&sql).output());
         (done.rows("q.select", "default").len(), Vec::from_iter(results.iter().map(|row| row[..8].to_vec())))

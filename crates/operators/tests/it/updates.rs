@@ -45,7 +45,7 @@ fn an_added_aggregate_starts_from_the_update_and_the_others_continue() {
     let done = edit(&hop("sum(n)"), &hop("sum(n), count(*)")).expect("the state fits");
     assert_same_rows(rows(&done, "q"), [(10, 1), (10, 1)]);
 
-    let nested = |list| format!("SELECT * FROM (SELECT k, {list} FROM a GROUP BY k) t WHERE k <> ''");
+    let nested = |list| format!("SELECT * FROM (SELECT k, {list} FROM a GROUP BY k) t");
     let done = edit(&nested("count(*)"), &nested("count(*), sum(n)")).expect("the state fits");
     let last = done.rows("q", CHANGES).last().map(CapturedRow::values);
     assert_eq!(last, Some(&["x".into(), 3.into(), 7.into(), 1.into()][..]));

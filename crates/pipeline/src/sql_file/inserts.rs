@@ -24,7 +24,7 @@ impl Conversion {
     pub fn around(&self, query: &Sql) -> Sql {
         let names = Vec::from_iter((0..self.width).map(position_name));
         let mut sql = Sql::new(format!("SELECT {} FROM (\n", self.select), &query.span);
-        sql.append(query).push(&format!("\n) AS q({})", names.join(", ")));
+        sql.append(query).push(&format!("\n) AS {}({})", squall_sql::physical::INSERT_ALIAS, names.join(", ")));
         sql
     }
 }

@@ -263,9 +263,7 @@ impl<'a> Translator<'a> {
         let conversion = bolt.insert.and_then(|insert| inserts::convert(insert, result, writing, options));
         let is_sorted = has_outer_order(&bolt.query.text);
 
-        // In the first revision, any query around a GROUP BY turns its upserts into changes.
-        let keeps_upserts = self.settings.revision > Revision::First && !is_sorted;
-        let is_plain = !result.removes_rows() && conversion.as_ref().is_none_or(|it| it.is_projection && keeps_upserts);
+        let is_plain = !result.removes_rows() && conversion.as_ref().is_none_or(|it| it.is_projection && !is_sorted);
         if is_plain && writing.updates == Updates::Upserted && options.section.get("emit").is_none() {
             self.only_replaced.insert(bolt.name.text.clone());
         }

@@ -18,6 +18,9 @@ use crate::SqlError;
 const MAX_NODES: usize = 100;
 /// The deepest tree. Rules and lowering recurse over it.
 const MAX_DEPTH: usize = 200;
+/// The alias of a query whose columns an `INSERT` converts. A `GROUP BY` in it stays plain, whereas released pipelines
+/// rely on the changes that it gives in any other subquery.
+pub const INSERT_ALIAS: &str = "squall_inserted_rows";
 
 pub(super) fn error(message: impl Into<String>, span: Span) -> SqlError {
     SqlError::new(message, span)
@@ -203,7 +206,8 @@ impl<'a> Planner<'a> {
         let names = self.field_names(branch);
         self.errors.is_empty().then_some(())?;
 
-        let Lowered { mut plan, lineage, errors } = lower(&tree, names.clone(), &self.catalog.env);
+        let is_insert = self.keywords(INSERT_ALIAS).next().is_some();
+        let Lowered { mut plan, lineage, errors } = lower(&tree, names.clone(), &self.catalog.env, is_insert);
         errors.into_iter().for_each(|error| self.report(SqlError { span: Some(branch.span), ..error }));
         if plan.nodes.len() > MAX_NODES {
             let message = format!("the query needs {} bolts, but the limit is {MAX_NODES}", plan.nodes.len());

@@ -67,13 +67,9 @@ fn a_ttl_never_deletes_rows_of_a_target() {
     assert_document(&script("SELECT DISTINCT k, n FROM s"), &["ttl = 3600s"]);
     assert_document(&script("SELECT a.k, b.n FROM s a LEFT JOIN s b ON a.n = b.n"), &["ttl = 3600s"]);
 
-    for plain in
-        ["SELECT k, count(*) FROM s GROUP BY k", "SELECT k, 2 * m FROM (SELECT count(*) + 1 AS m, k FROM s GROUP BY k)"]
-    {
-        assert_document(&script(plain), &["ttl = 3600s"]);
-        assert_eq!(valid(&script(plain)).outline().warnings, [""; 0]);
-        assert_document(&(script(plain) + "SET 'squall.sql_revision' = '1'"), &["!ttl"]);
-    }
+    let plain = script("SELECT k, count(*) FROM s GROUP BY k");
+    assert_document(&plain, &["ttl = 3600s"]);
+    assert_eq!(valid(&plain).outline().warnings, [""; 0]);
     assert_document(&script("SELECT upper(k), count(*) FROM s GROUP BY k"), &["!ttl"]);
 
     let grouped = script("SELECT k, count(*) FROM s GROUP BY k HAVING count(*) < 9");

@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 use std::rc::Rc;
 
-use sqlparser::tokenizer::Span;
 use squall_types::topology::{LayoutPart, LayoutValue, StateLayout};
 use squall_types::{Column, DataType, Value};
 
@@ -19,7 +18,6 @@ use crate::functions::json_edit;
 use crate::plan::changelog::{Changelog, WEIGHT};
 use crate::plan::transform::Item;
 use crate::plan::window::{FixedWindow, Window};
-use crate::revision::Rules;
 
 /// The format of the tables of [`Operator::Aggregate`]. Format 1 had other tables for upserts than for changes.
 const GROUP_FORMAT: u32 = 2;
@@ -173,7 +171,7 @@ impl Physical for GroupAggregate {
 }
 
 /// Returns the aggregate and the positions of its keys, if the query only groups appended rows and selects every key.
-pub(super) fn running_aggregate<'a>(root: &'a Plan, rules: &Rules) -> Option<(&'a Plan, Vec<usize>)> {
+pub(super) fn running_aggregate(root: &Plan, is_insert: bool) -> Option<(&Plan, Vec<usize>)> {
     let mut input = root;
     let mut sources = Vec::from_iter((0..root.width()).map(Some));
     let mut projections = 0;
@@ -193,8 +191,7 @@ pub(super) fn running_aggregate<'a>(root: &'a Plan, rules: &Rules) -> Option<(&'
     let key = (0..group_by.keys.len()).map(position).collect::<Option<_>>()?;
 
     // In a subquery, an aggregate without calls only appends, which suits more readers.
-    let is_plain = projections == 1
-        || (projections > 1 && aggregate.updates && rules.corrects(Span::empty(), &"a GROUP BY in a subquery"));
+    let is_plain = projections == 1 || (projections > 1 && aggregate.updates && is_insert);
     is_plain.then_some((aggregate, key))
 }
 

@@ -31,8 +31,8 @@ pub(in crate::plan) struct Lowered {
 }
 
 /// Returns the nodes that compute a tree. Their rows have no weights yet.
-pub(in crate::plan) fn lower(root: &Plan, fields: Vec<String>, env: &Environment) -> Lowered {
-    let running = running_aggregate(root, env.rules());
+pub(in crate::plan) fn lower(root: &Plan, fields: Vec<String>, env: &Environment, is_insert: bool) -> Lowered {
+    let running = running_aggregate(root, is_insert);
     let mut lowering = Lowering {
         env,
         nodes: Vec::new(),
