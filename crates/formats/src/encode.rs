@@ -260,7 +260,7 @@ pub fn write_typed_json(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
             out.push(b'"');
         }
         (Value::List(items), DataType::List(_)) => {
-            array(items, out, |item, out| write_typed_json(item, data_type.item().unwrap_or(DataType::Json), out))
+            array(items, out, |item, out| write_typed_json(item, data_type.item().unwrap_or(DataType::Json), out));
         }
         (_, DataType::Nested(_)) => nested(value, data_type, out),
         _ => write_json(value, out),

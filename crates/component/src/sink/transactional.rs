@@ -293,7 +293,7 @@ impl Driver {
     /// Writes a chunk, unless the filter collects it.
     async fn write_filtered<S: Sink>(&mut self, sink: &mut S, chunk: Chunk, open: &mut Open) -> Result<(), Stopped> {
         if let Some(chunk) = self.filter.apply(chunk) {
-            return self.write(sink, chunk, open).await;
+            return self.write(sink, chunk, open).await.map(drop);
         }
 
         open.chunks += 1;
