@@ -88,6 +88,8 @@ fn inferred_json_stays_as_it_is_written() {
     check(&folder, "SELECT items->0->>'at', items->1 ? 'at' FROM 'a.jsonl' WHERE id = 1", "2026-01-02 03:04:05,false");
     assert!(check(&folder, "SELECT items[0]->>'sku' FROM 'a.jsonl' WHERE id = 1", "a").contains("count from 0"));
     assert!(check(&folder, "SELECT items[1]->>'sku' FROM 'a.jsonl' WHERE id = 1", "b").contains("count from 0"));
+    check(&folder, "SELECT tags[1], stock.n FROM 'a.jsonl' WHERE id = 1", "x,1");
+    assert!(check(&folder, "SELECT id FROM 'a.jsonl' ORDER BY items", "3 2 1").contains("sort as JSON"));
     check(&folder, "SELECT u.id, u->>'id', u_id FROM 'b.jsonl'", "1,1,2");
     check(&folder, "SELECT sum(i.n) FROM 'late.jsonl', UNNEST(l) i", "2200.5");
     check(&folder, "SELECT sum(v) FROM 'late.jsonl', UNNEST(o) t(k, v)", "2200.5");
@@ -116,6 +118,7 @@ fn values_are_built_and_cast() {
         check(&folder, &format!("SELECT {values}"), expected);
     }
 
+    refuse(&folder, "SELECT named_struct('net', 100, 'tax', 19)::record(tax int, total int)", "moves no name");
     refuse(&folder, "SELECT ROW(1)::record(a int, b int)", "cannot cast");
     refuse(&folder, "SELECT (ARRAY[ROW(1)])[0]", "count from 1");
 }
@@ -141,4 +144,28 @@ fn a_sql_file_declares_nested_sources_and_sinks() {
         r#"{"line":{"cost":0.600,"who":"bob"},"counts":{"a":4.0},"none":null}"#
     );
     assert!(folder.run("check bad.sql", 2).1.contains("unknown member"));
+}
+
+#[test]
+fn a_new_member_is_refused_only_if_the_state_holds_its_record() {
+    for (query, is_refused) in [
+        ("SELECT stock, count(*) FROM o GROUP BY stock", true),
+        ("SELECT count(DISTINCT stock) FROM o", true),
+        ("SELECT a.id FROM o a JOIN o b ON a.stock = b.stock", true),
+        ("SELECT a.stock FROM o a JOIN o b USING (id)", true),
+        ("SELECT stock.n, sum(stock.n) FROM o GROUP BY 1", false),
+    ] {
+        let old = format!(
+            r#"name = "t"
+            source.o = {{ type = "file", path = "o.jsonl", fields = {{ id = "int", stock = "record(n int)" }} }}
+            bolt.q.sql = "{query}"
+            sink.out = {{ type = "stdout", input = "q" }}"#
+        );
+        let new = old.replace("n int", "n int, s int");
+        let folder = folder(&[("o.jsonl", ORDERS), ("old.toml", &old), ("new.toml", &new)]);
+        folder.run("run old.toml --state state", 0);
+
+        let printed = folder.run("run new.toml --state state", i32::from(is_refused)).1;
+        assert_eq!(printed.contains("another meaning"), is_refused, "{query}: {printed}");
+    }
 }

@@ -39,7 +39,9 @@ impl Input {
     /// Returns `true` if a word names a member of a nested field, and no field.
     pub fn has_member(&self, word: &Word) -> bool {
         let fields = || self.options.fields.iter();
-        fields().any(|(_, field)| has_member(field.kind.into(), word))
+        let mut flattened = self.headings.iter().flat_map(|heading| heading.split('.').skip(1));
+
+        (flattened.any(|name| refers_to(word, name)) || fields().any(|(_, field)| has_member(field.kind.into(), word)))
             && !fields().any(|(name, _)| refers_to(word, name))
     }
 

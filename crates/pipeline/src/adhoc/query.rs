@@ -303,6 +303,9 @@ impl AdHocQuery {
         for (column, _) in
             self.order.iter_mut().filter(|(column, _)| columns[*column].data_type.base() == DataType::Json)
         {
+            let is_nested = columns[*column].data_type.shape().is_some();
+            self.warnings.extend(is_nested.then(|| squall_sql::physical::NESTED_ORDER.to_owned()));
+
             self.json_keys.push(*column);
             *column = columns.len() + self.json_keys.len() - 1;
         }

@@ -198,6 +198,9 @@ impl Binder<'_> {
             return SqlError::new(format!("`{name}` needs a query, and a constant path such as '$.a[0]'"), ident.span)
                 .help("use `->` and `->>`, or extract_json(doc, path)");
         }
+        if name == "array" {
+            return unsupported("ARRAY(...)", ident.span).help("write ARRAY[...], or (SELECT array_agg(...) ...)");
+        }
         if CLOCKS.contains(&name) {
             return unsupported(&format!("`{name}`"), ident.span).help(
                 "a query must give the same result when rows are replayed; use a column, such as the event time",

@@ -59,7 +59,7 @@ fn conversion(from: DataType, to: DataType, span: Span) -> Result<Node, SqlError
             cast::cast(decoded(input, from), &ast::DataType::JSON, false)?.map(Type::Json, move |it| apply(&parsed, it))
         }
         (Some(Shape::Record(members)), _) => {
-            let help = "records are matched by the names of their members, or else by position";
+            let help = "records are matched by the names of their members, or by position if that moves no name";
             let sources = sources(from, members).ok_or_else(|| refuse().help(help))?;
             record(input, sources, members)?
         }
@@ -106,7 +106,8 @@ fn sources(from: DataType, members: &[Column]) -> Option<Vec<Column>> {
 
     // Names decide if one record has all those of the other.
     if members.iter().filter_map(|it| named(&it.name)).count() < own.len().min(members.len()) {
-        return (own.len() == members.len()).then(|| own.to_vec());
+        let keeps_names = own.iter().zip(members).all(|(own, it)| named(&it.name).is_none_or(|same| same == own));
+        return (own.len() == members.len() && keeps_names).then(|| own.to_vec());
     }
     let source = |it: &Column| named(&it.name).cloned().unwrap_or_else(|| Column::new(&it.name, DataType::Json));
     Some(members.iter().map(source).collect())

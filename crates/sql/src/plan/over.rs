@@ -37,6 +37,9 @@ pub(super) struct Keys {
     pub calls: Vec<Call>,
 }
 
+/// The warning for a sort key that has a nested type.
+pub const NESTED_ORDER: &str = "records and their lists sort as JSON, not member by member; sort by the members";
+
 /// Returns a value in the form in which it is compared as a key.
 pub(super) fn as_key(item: Item, data_type: DataType) -> Item {
     if data_type.base() == DataType::Json { Item::Json(Box::new(item)) } else { item }
@@ -201,6 +204,10 @@ fn function(
 impl Planner<'_> {
     /// Returns a value in the form in which it is sorted.
     pub(super) fn sort_key(&self, item: Item, data_type: DataType, span: Span) -> Item {
+        if data_type.shape().is_some() {
+            self.catalog.env.rules().warn(NESTED_ORDER.to_owned());
+        }
+
         if data_type.base() == DataType::Json && self.catalog.env.rules().corrects(span, &"the order of JSON values") {
             // The form for equality has lost JSON's `null`.
             let value = if let Item::Json(value) = item { value } else { Box::new(item) };

@@ -9,6 +9,7 @@ pub use super::nodes::{
     Aggregation, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator, Origin, OverWindow,
     PairJoin, PhysicalNode, PhysicalPlan, Shuffle, TemporalJoin, TopN, WindowAggregate,
 };
+pub use super::over::NESTED_ORDER;
 pub use super::planner::INSERT_ALIAS;
 pub use super::rules::{Demand, JoinRange};
 pub use super::schema::{VERSION_COLUMNS, VERSIONS};

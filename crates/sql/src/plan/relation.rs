@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, eq_ignore_case, nearest};
 
 use super::clauses::function_name;
-use super::nodes::{Time, WINDOW_COLUMNS};
+use super::nodes::{Time, WINDOW_COLUMNS, stored_type};
 use super::planner::error;
 use crate::expr::members;
 use crate::shadowing::called_name;
@@ -136,6 +136,11 @@ impl Relation {
 
     /// Describes a column independently of aliases and of the other columns' positions.
     pub fn describe(&self, index: usize) -> String {
+        self.describe_path(index, &[])
+    }
+
+    /// Like [`describe`](Self::describe), for a member. The other members of its records do not matter.
+    fn describe_path(&self, index: usize, path: &[&Column]) -> String {
         let (own, name) = (&self.fields[index].column, self.unique_name(index));
         // A column that is named `n_2` must differ from the second column that is named `n`.
         let is_taken = self.fields.iter().enumerate().any(|(other, Field { column, .. })| {
@@ -144,7 +149,8 @@ impl Relation {
                 && self.unique_name(other) == name
         });
         let quote = if is_taken { "\"" } else { "" };
-        format!("{quote}{name}{quote}:{}", own.data_type.base())
+        let members = String::from_iter(path.iter().map(|member| format!(":json.{}", member.name)));
+        format!("{quote}{name}{quote}{members}:{}", stored_type(path.last().unwrap_or(&own).data_type))
     }
 
     /// Returns the position in [`WINDOW_COLUMNS`] if the name is a column of an aggregated window.
@@ -330,9 +336,7 @@ impl Relation {
                         (Some(column), _) => WINDOW_COLUMNS[column].to_owned(),
                         (None, [index]) => self.describe(*index),
                         (None, _) => match self.member_path(name) {
-                            Some((index, path)) => path.iter().fold(self.describe(index), |text, it| {
-                                format!("{text}.{}:{}", it.name, it.data_type.base())
-                            }),
+                            Some((index, path)) => self.describe_path(index, &path),
                             None => node.to_string(),
                         },
                     };

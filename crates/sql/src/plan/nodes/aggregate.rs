@@ -6,7 +6,7 @@ use std::rc::Rc;
 use squall_types::topology::{LayoutPart, LayoutValue, StateLayout};
 use squall_types::{Column, DataType, Value};
 
-use super::logical::{UNBOUNDED, list};
+use super::logical::{UNBOUNDED, list, stored_type};
 use super::lowering::numbered;
 use super::physical::{layout, storing_removable_rows, text};
 use super::{
@@ -37,7 +37,7 @@ pub(in crate::plan) struct Operand {
 impl Operand {
     pub fn of_column(plan: &Node, column: usize) -> Self {
         let Column { name, data_type, .. } = plan.columns[column].clone();
-        Self { text: format!("{name}:{}", data_type.base()), label: name, item: Item::Column(column), data_type }
+        Self { text: format!("{name}:{}", stored_type(data_type)), label: name, item: Item::Column(column), data_type }
     }
 
     fn column(&self) -> Column {

@@ -197,5 +197,13 @@ pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 /// Describes columns independently of aliases.
 pub(super) fn describe_columns(plan: &Node, columns: impl IntoIterator<Item = usize>) -> Vec<String> {
     let names = unique_names(&plan.columns);
-    columns.into_iter().map(|column| format!("{}:{}", names[column], plan.columns[column].data_type.base())).collect()
+    columns
+        .into_iter()
+        .map(|column| format!("{}:{}", names[column], stored_type(plan.columns[column].data_type)))
+        .collect()
+}
+
+/// Returns the type by which a layout knows a value. A nested type counts in full, because its members decide equality.
+pub(in crate::plan) fn stored_type(data_type: DataType) -> DataType {
+    if data_type.shape().is_some() { data_type } else { data_type.base() }
 }

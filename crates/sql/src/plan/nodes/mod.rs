@@ -25,7 +25,9 @@ use self::flow::Flow;
 pub use self::join::{CurrentJoin, IntervalJoin, JoinKind, PairJoin, TemporalJoin};
 pub(super) use self::join::{Join, Strategy, record_used_columns};
 use self::logical::Derived;
-pub(super) use self::logical::{Node, Plan, Time, WATERMARK, WINDOW_COLUMNS, append, select, unique_names};
+pub(super) use self::logical::{
+    Node, Plan, Time, WATERMARK, WINDOW_COLUMNS, append, select, stored_type, unique_names,
+};
 pub(super) use self::lowering::{Lowered, lower};
 use self::lowering::{Lowering, Needed};
 pub(super) use self::over::Over;
