@@ -91,9 +91,9 @@ fn an_operator_can_end_the_wait_after_a_failed_step() {
 fn a_step_is_given_back_without_a_hold_if_the_input_falls_after_it() {
     let mut world = World::new(Model::default(), |_| {});
     world.run(26, 150.0);
-    assert_eq!(world.kinds(), ["grow", "shrink"]);
-    world.run(200, 10.0);
     assert_eq!(world.kinds(), ["grow"]);
+    world.run(200, 10.0);
+    assert_eq!(world.kinds(), ["grow", "shrink"]);
 }
 
 #[test]
