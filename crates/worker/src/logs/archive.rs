@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn only_a_finished_topologys_logs_are_kept_and_only_while_it_is_listed() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, finished) = (Store::open(dir.path(), None).unwrap(), BTreeSet::from(["done".to_owned()]));
+        let store = Store::open(dir.path(), None).unwrap();
+        let finished = BTreeSet::from(["done".to_owned()]);
         for (number, name) in [(0, "done"), (1, "killed")] {
             fs::create_dir(store.slot(number)).unwrap();
             fs::write(store.slot(number).join(slot::STDERR), name).unwrap();
