@@ -198,7 +198,8 @@ impl Whole {
         self.verb(line).output().expect("squall can be run")
     }
 
-    fn verb(&self, line: &[&str]) -> Command {
+    /// Returns a CLI command for the cluster, with JSON output.
+    pub fn verb(&self, line: &[&str]) -> Command {
         let masters: Vec<_> =
             self.members.iter().filter(|it| it.role == "master").map(|it| it.address.clone()).collect();
         let mut command = self.on.as_ref().map_or_else(squall, Hosted::squall);

@@ -8,7 +8,19 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
     (
         "Manage topologies",
-        &["apply", "submit", "plan", "restart", "activate", "deactivate", "rebalance", "autoscale", "rollback", "kill"],
+        &[
+            "apply",
+            "submit",
+            "jar",
+            "plan",
+            "restart",
+            "activate",
+            "deactivate",
+            "rebalance",
+            "autoscale",
+            "rollback",
+            "kill",
+        ],
     ),
     (
         "Monitor",

@@ -35,9 +35,11 @@ fn main() -> ExitCode {
     }
 
     if demo::is_slot() {
-        // A worker started this process to run a pipeline or the demo.
+        // A worker started this process to run a pipeline, a Storm jar or the demo.
         return squall::slot_main(|config| {
-            squall_pipeline::rebuild(config).unwrap_or_else(|| squall_demo::slot_topology(config))
+            squall_pipeline::rebuild(config)
+                .or_else(|| squall_storm::rebuild(config))
+                .unwrap_or_else(|| squall_demo::slot_topology(config))
         });
     }
     if std::env::args_os().nth(1).is_some_and(|argument| argument == squall_master::compile::ARGUMENT) {

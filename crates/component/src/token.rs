@@ -70,6 +70,12 @@ impl Returns {
     }
 }
 
+impl std::task::Wake for Returns {
+    fn wake(self: Arc<Self>) {
+        self.lane.notify();
+    }
+}
+
 /// A handle to [`ack`](Self::ack) or [`fail`](Self::fail) a tuple later. Dropping the token fails the tuple.
 #[must_use = "dropping a token fails its tuple"]
 pub struct Token {

@@ -12,5 +12,6 @@ mod python;
 mod shell;
 
 pub use folders::{ShippedFile, archive_name};
+pub use process::Process;
 pub use python::{CallPolicy, PythonFunctionOptions, PythonOptions, PythonSourceOptions, script_files, shipped_files};
 pub use shell::{Shell, ShellOptions, ShellSourceOptions, is_shipped_argument};

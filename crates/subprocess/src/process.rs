@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_secs(1);
 const GUARD: &str = "read line; kill -9 0";
 
 /// A running child and the thread that logs its output.
-pub(crate) struct Process {
+pub struct Process {
     child: Child,
     /// A shell that runs [`GUARD`] in the child's group. A child that hangs would not notice that Squall has died.
     guard: Option<Child>,
@@ -30,14 +30,22 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command`. Its stderr goes to `log`, and so does its stdout unless there is a pipe for that.
+    /// Like [`spawn`](Self::spawn), with a task's log.
+    pub(crate) fn start(command: Command, stdout: Option<PipeWriter>, log: Logger) -> io::Result<Self> {
+        Self::spawn(command, stdout.map(Stdio::from), move |line| log.info(line))
+    }
+
+    /// Starts `command`. Each line of its stderr goes to `log`, and so does its stdout unless `stdout` is given.
     ///
     /// The child leads a process group, so a terminal's Ctrl-C does not reach it while the topology drains, and its own
     /// children end with it.
-    pub fn start(mut command: Command, stdout: Option<PipeWriter>, log: Logger) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// Fails if the program cannot be started.
+    pub fn spawn(mut command: Command, stdout: Option<Stdio>, log: impl Fn(&str) + Send + 'static) -> io::Result<Self> {
         crate::home::provide(&mut command);
         let (output, writer) = io::pipe()?;
-        command.stdout(stdout.map_or_else(|| writer.try_clone(), Ok)?).stderr(writer).process_group(0);
+        command.stdout(stdout.map_or_else(|| writer.try_clone().map(Stdio::from), Ok)?).stderr(writer).process_group(0);
         let child = command.spawn()?;
         // The command holds the child's ends of the pipes, which would keep them open.
         drop(command);
@@ -95,12 +103,12 @@ impl Drop for Process {
 }
 
 /// Logs each line until the pipe is closed. Returns the last one.
-fn log_lines(output: PipeReader, log: &Logger) -> String {
+fn log_lines(output: PipeReader, log: &impl Fn(&str)) -> String {
     let (mut output, mut bytes, mut last) = (BufReader::new(output), Vec::new(), String::new());
     while (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes).is_ok_and(|read| read > 0) {
         let line = String::from_utf8_lossy(&bytes).trim_end().replace(char::is_control, " ");
         if !line.is_empty() {
-            log.info(&line);
+            log(&line);
             last = line;
         }
         bytes.clear();

@@ -12,6 +12,7 @@ pub mod config;
 pub mod core;
 mod daemon;
 mod error;
+mod java;
 mod keys;
 mod limits;
 mod link;

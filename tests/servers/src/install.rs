@@ -213,7 +213,7 @@ fn find_program(program: &str) -> Option<PathBuf> {
 
 /// Downloads the jars that `pom` lists unless they are cached, and returns their class path. `pom` gets the property
 /// `NAME.version`.
-fn maven_install(name: &str, version: &str, pom: &str) -> PathBuf {
+pub(crate) fn maven_install(name: &str, version: &str, pom: &str) -> PathBuf {
     let jars = cache().join(format!("{name}-{version}"));
     if jars.is_dir() {
         return jars.join("*");

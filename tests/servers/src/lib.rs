@@ -22,6 +22,7 @@ mod process;
 mod prometheus;
 mod s3;
 mod schema_registry;
+mod storm;
 mod unpack;
 mod uv;
 
@@ -43,6 +44,7 @@ pub use postgres::Postgres;
 pub use prometheus::{Prometheus, promtool};
 pub use s3::S3;
 pub use schema_registry::SchemaRegistry;
+pub use storm::Storm;
 pub use uv::with_uv;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.

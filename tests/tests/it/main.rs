@@ -7,4 +7,5 @@ mod fleet;
 mod hosts;
 mod pipelines;
 mod processes;
+mod storm;
 mod workers;

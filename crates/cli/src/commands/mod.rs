@@ -16,6 +16,7 @@ mod enroll;
 mod events;
 mod explain;
 mod fleet;
+mod jar;
 mod listeners;
 mod logs;
 mod masters;
@@ -119,6 +120,8 @@ pub enum Command {
     },
     /// Submit a topology, or a new version of one
     Submit(submit::SubmitArgs),
+    /// Run an Apache Storm jar, as `storm jar` does
+    Jar(jar::JarArgs),
     /// Preview a submit, kill, rebalance, rollback or drain
     Plan(submit::PlanArgs),
     /// Show a topology's configuration, placement and processes
@@ -214,6 +217,7 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::New(args) => new::run(&args, settings(flags)?.output),
         Command::Sql(args) => pipeline::sql(&args, flags),
         Command::Run(args) => pipeline::run(&args, settings(flags)?.output),
+        Command::Jar(args) => jar::run(args, settings(flags)?),
         Command::Check(args) => pipeline::check(&args, settings(flags)?.output),
         Command::Test(args) => pipeline::test(&args, settings(flags)?.output),
         Command::Backtest(args) => pipeline::backtest(&args, settings(flags)?.output),
@@ -300,6 +304,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::New(_)
         | Command::Sql(_)
         | Command::Run(_)
+        | Command::Jar(_)
         | Command::Check(_)
         | Command::Test(_)
         | Command::Backtest(_)

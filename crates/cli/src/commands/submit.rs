@@ -252,12 +252,21 @@ fn read(path: &PathBuf) -> Result<String, CliError> {
     }
 }
 
-/// Uploads a topology's files, then submits it.
+/// Submits a pipeline or a program.
 pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let prepared = args.what.prepare(session).await?;
-    let submission = &prepared.submission;
+    send(&prepared.submission, args.what.header(&prepared), &args.wait, session).await
+}
+
+/// Uploads a topology's files, submits it and prints the result.
+pub async fn send(
+    submission: &Submission,
+    mut header: v1::SubmitHeader,
+    wait: &WaitArgs,
+    session: &mut Session,
+) -> Result<ExitCode, CliError> {
     submission.upload(session).await?;
-    let mut header = args.what.header(&prepared);
+
     // The request id is created after the upload, which may take longer than the two minutes for which an id is valid.
     header.mutation = Client::mutation()?;
     let call = |link| {
@@ -266,19 +275,21 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     };
     let answer = session.client.change(call).await?;
     views::warn(&answer.warnings);
-    let state = match (header.options.is_some_and(|options| options.inactive), args.what.update) {
+
+    let options = header.options.unwrap_or_default();
+    let state = match (options.inactive, options.update) {
         (true, _) => Some(v1::TopologyState::Inactive),
         (false, false) => Some(v1::TopologyState::Active),
         // A new version stays active or inactive, like the one that it replaces.
         (false, true) => None,
     };
     if answer.beside {
-        wait::upgraded(session, &args.wait, &answer.name, answer.version).await?;
+        wait::upgraded(session, wait, &answer.name, answer.version).await?;
     } else {
-        wait::placed(session, &args.wait, &answer.name, state).await?;
+        wait::placed(session, wait, &answer.name, state).await?;
     }
-    wait::working(session, &args.wait, &answer.name, 0).await?;
-    session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: submission.has_program(), answer })
+    wait::working(session, wait, &answer.name, 0).await?;
+    session.show(&Submitted { how: "submitted", waited: wait.wait, has_program: submission.has_program(), answer })
 }
 
 /// A plan and, for a pipeline, the guarantee of each sink.

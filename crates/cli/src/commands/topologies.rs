@@ -77,14 +77,17 @@ pub struct RebalanceArgs {
     /// Topology name
     pub name: String,
     /// Set a component's number of executors until a new version changes it
-    #[arg(long, value_name = "COMPONENT=N", value_parser = count)]
+    #[arg(short = 'e', long, value_name = "COMPONENT=N", value_parser = count)]
     pub parallelism: Vec<(String, u32)>,
     /// Spread each component's executors evenly, including over workers that rejoined
     #[arg(long)]
     pub evenly: bool,
     /// Set the maximum number of slots
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', long, value_name = "N")]
     pub max_slots: Option<u32>,
+    /// Storm's pause before a rebalance, which is accepted and not needed
+    #[arg(short = 'w', value_name = "SECONDS", hide = true)]
+    _pause: Option<u32>,
     /// If more tasks are needed, stop the current version before starting the new one, which discards keyed state
     /// unless there are checkpoints
     #[arg(long, requires = "parallelism")]

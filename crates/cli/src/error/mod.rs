@@ -62,6 +62,9 @@ pub enum CliError {
     /// A command for pipelines failed.
     #[error(transparent)]
     Pipeline(#[from] PipelineError),
+    /// An error of `squall jar`.
+    #[error(transparent)]
+    Storm(#[from] squall_storm::StormError),
     /// A daemon's configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
@@ -294,6 +297,7 @@ impl CliError {
                 _ => Exit::Failed,
             },
             Self::Demo(_)
+            | Self::Storm(_)
             | Self::Node(_)
             | Self::Offline(_)
             | Self::Worker(_)
@@ -329,6 +333,7 @@ impl CliError {
             Self::Demo(error) => error.code(),
             Self::InvalidFile(_) => squall_pipeline::codes::INVALID_FILE,
             Self::Pipeline(error) => error.code(),
+            Self::Storm(error) => error.code(),
             Self::Node(error) => error.code(),
             Self::Offline(error) => error.code(),
             Self::Worker(error) => error.code(),
@@ -364,6 +369,7 @@ impl CliError {
             Self::Demo(error) => error.next_step(),
             Self::InvalidFile(_) => "fix the file".to_owned(),
             Self::Pipeline(error) => error.next_step(),
+Self::Storm(error) => error.next_step().to_owned(),
             Self::Node(error) => error.next_step(),
             Self::Offline(error) => error.next_step(),
             Self::Worker(error) => error.next_step().to_owned(),

@@ -136,6 +136,16 @@ impl Collector<'_> {
         for token in tokens {
             token.branch(|| self.outputs.ids.next(), |anchor| anchors.push(anchor));
         }
+
+        // The tuples of a window often share roots. Without merging, each further window would multiply the anchors.
+        anchors.sort_unstable_by_key(|anchor| anchor.root.to_bits());
+        anchors.dedup_by(|next, kept| {
+            let is_same = next.root == kept.root;
+            if is_same {
+                kept.edge ^= next.edge;
+            }
+            is_same
+        });
         self.outputs.anchor_also(stream, index, anchors, &mut self.run.heads);
     }
 
@@ -179,6 +189,12 @@ impl Collector<'_> {
         }
         let (run, task) = (&self.run, counts.then_some(self.row.source));
         Token::new(anchors, awaited, run.returns.clone(), run.node, task, run.began_ns)
+    }
+
+    /// Returns a handle with which another thread can request a call of [`flush`](super::Bolt::flush). An idle task gets
+    /// the call at once, and a busy one at its usual time.
+    pub fn waker(&self) -> std::task::Waker {
+        self.run.returns.clone().into()
     }
 
     /// Fails the input tuple, even if `execute` returns `Ok`.

@@ -34,3 +34,6 @@ pub use request::{NotARequestId, RequestId};
 pub use role::{NotARole, Role};
 pub use secrets::SecretPolicy;
 pub use slot::{ExecutorId, SlotId};
+
+/// The tag that a worker gives itself if it has a Java that can run Storm jars.
+pub const JAVA_TAG: &str = "java";

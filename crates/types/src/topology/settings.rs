@@ -42,6 +42,8 @@ pub const STAGE_AT_DESTINATION: Setting<bool> = Setting::new("squall.stage_at_de
 pub const STATE_LAYOUT: Setting<StateLayout> = Setting::new(super::STATE_LAYOUT_SETTING);
 /// A component's [stored name](super::Component::stored_name), if that is not its ID.
 pub const STORED_NAME: Setting<String> = Setting::new("squall.stored_name");
+/// Whether the topology runs a Storm jar. Its task counts are then fixed, and two versions never run at once.
+pub const STORM_JAR: Setting<bool> = Setting::new("squall.storm_jar");
 /// The time for which a spout's task may hold back event time before the cluster's status reports it.
 pub const WATERMARK_TIMEOUT: Setting<Duration> = Setting::duration("squall.watermark_timeout");
 /// Whether a sink without transactions writes rows only after their checkpoint is durable.

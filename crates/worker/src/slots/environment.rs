@@ -1,18 +1,20 @@
 //! Builds a slot's environment from the worker's.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use squall_types::cluster::SecretPolicy;
 
 use crate::config::WorkerConfig;
 
-/// Returns the variables that a slot inherits, the secrets that it may read, and the secret policy.
+/// Returns the variables that a slot inherits, the secrets that it may read, the secret policy and the place of Java.
 pub(crate) fn environment(
     config: &WorkerConfig,
     own: impl IntoIterator<Item = (OsString, OsString)>,
+    java: Option<&Path>,
 ) -> Vec<(String, String)> {
     let policy = config.secrets.policy();
-    let mut passed = Vec::new();
+    let mut passed = Vec::from_iter(java.map(|home| ("JAVA_HOME".to_owned(), home.display().to_string())));
     for (name, value) in own {
         let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) else { continue };
         if policy.allows_variable(&name) {
@@ -36,7 +38,7 @@ mod tests {
         let mut config = WorkerConfig::new("/data");
         config.slots.environment = vec!["TZ".to_owned()];
         let own = ["TZ", "SQUALL_SECRET_DB", "SQUALL_TOKEN", "HOME"].map(|name| (name.into(), "x".into()));
-        let names: Vec<_> = environment(&config, own).into_iter().map(|(name, _)| name).collect();
+        let names: Vec<_> = environment(&config, own, None).into_iter().map(|(name, _)| name).collect();
         assert_eq!(names, ["TZ", &SecretPolicy::slot_variable("SQUALL_SECRET_DB"), SecretPolicy::VARIABLE]);
     }
 }

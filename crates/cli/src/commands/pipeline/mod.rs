@@ -25,6 +25,7 @@ use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
 
 pub use backtest::{BacktestArgs, backtest};
 pub use deploy::{Continues, Prepared, is_topology_file, prepare};
+pub(super) use progress::print_logs;
 pub use run::{RunArgs, run};
 pub use sql::{SqlArgs, sql};
 pub use test::test;
@@ -75,7 +76,7 @@ fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> 
 }
 
 /// Returns the runtime's options for a pipeline or a query in this process.
-fn runtime_options(cores: Option<NonZeroUsize>) -> Options {
+pub(super) fn runtime_options(cores: Option<NonZeroUsize>) -> Options {
     let mut options = Options::default();
     options.cores = cores.map_or(options.cores, NonZeroUsize::get);
     // Raise the threshold of the warning about a busy component. The warning is meant for Rust code, and in a pipeline

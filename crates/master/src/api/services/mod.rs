@@ -23,6 +23,7 @@ mod scaling;
 pub(crate) mod secrets;
 mod state_moves;
 pub(crate) mod store;
+mod storm_jar;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topologies;

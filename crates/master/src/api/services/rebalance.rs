@@ -22,6 +22,9 @@ pub(crate) fn with_enough_tasks(state: &State, rebalance: &Rebalance) -> Answer<
         asked.any(|(id, executors)| topology.tasks(id).is_some_and(|tasks| tasks < *executors))
     };
     let Some(topology) = topology.filter(|it| too_few(it)) else { return Ok(None) };
+
+    let next_step = "raise the component's setNumTasks or parallelism hint, and run `squall jar --update`";
+    super::storm_jar::refuse(topology, "have more executors than tasks", next_step)?;
     version(topology, overrides::rebalanced(topology, rebalance)?, rebalance.max_slots).map(Some)
 }
 

@@ -73,6 +73,10 @@ pub(super) fn change(request: v1::AutoscaleRequest) -> Answer<Autoscale> {
 /// Ignores unknown components, which the replicated state refuses later.
 pub(super) fn with_more_tasks(state: &State, change: &Autoscale) -> Answer<Option<Submit>> {
     state.require_level(Supported::AUTOSCALING)?;
+    if let Some(topology) = state.topology(&change.name).filter(|_| change.ranges.values().any(Option::is_some)) {
+        super::storm_jar::refuse(topology, "scale automatically", "use `squall rebalance NAME -e COMPONENT=N`")?;
+    }
+
     let is_known = |topology: &&Deployed| change.ranges.keys().all(|id| topology.tasks(id).is_some());
     let Some(topology) = state.topology(&change.name).filter(is_known) else { return Ok(None) };
     let maxima = change.ranges.iter().filter_map(|(id, range)| Some((id.clone(), range.as_ref()?.max())));

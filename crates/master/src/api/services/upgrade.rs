@@ -80,7 +80,10 @@ pub(crate) fn prepare(state: &State, submit: &mut Submit, options: UpgradeOption
 /// Returns `true` if a new version starts alongside a running one, rather than in its place.
 pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: bool, options: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
-    options.update && !options.in_place && has_package && runs && state.level() >= Supported::UPGRADES
+    // A Java bolt on standby would keep its ports, and write stale results on its ticks.
+    let in_place = options.in_place || state.topology(name).is_some_and(|it| super::storm_jar::runs(it));
+
+    options.update && !in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
 
 /// Returns `true` if the target version of a rollback has a program.

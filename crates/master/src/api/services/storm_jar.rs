@@ -1,0 +1,24 @@
+//! The rules for topologies that run a Storm jar.
+//!
+//! Java components divide their work by task ID, and keep their state on the heap, where it cannot move.
+
+use squall_control::Deployed;
+use squall_types::codes;
+use squall_types::topology::settings::STORM_JAR;
+
+use crate::api::fault::{Answer, Fault};
+
+/// Returns `true` if the current version runs a Storm jar.
+pub(super) fn runs(topology: &Deployed) -> bool {
+    STORM_JAR.is_set(&topology.shape().checked().topology().config)
+}
+
+/// Fails if the topology runs a Storm jar, which cannot `change` in this way.
+pub(super) fn refuse(topology: &Deployed, change: &str, next_step: &str) -> Answer<()> {
+    if !runs(topology) {
+        return Ok(());
+    }
+
+    let cause = format!("{} runs a Storm jar, and cannot {change}", topology.name());
+    Err(Fault::new(tonic::Code::FailedPrecondition, codes::BAD_REQUEST, cause, next_step))
+}

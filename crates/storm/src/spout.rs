@@ -1,0 +1,183 @@
+//! The spout that stands for a Java spout. The JVM emits about one batch ahead, so no call here waits for it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use squall::{Declarer, FailureKind, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle};
+
+use crate::jvm::{Channel, Jvm};
+use crate::layout::Layout;
+use crate::row::Row;
+use crate::wire::{Malformed, Reader, kind, record};
+
+/// Acks are sent at the next call of `next`, or once they have this size.
+const COMMAND_BYTES: usize = 8 << 10;
+
+pub(crate) struct JavaSpout {
+    jvm: Option<Arc<Jvm>>,
+    layout: Arc<Layout>,
+    channel: Option<Channel>,
+    waker: Option<SpoutWaker>,
+    carriers: Vec<StreamHandle>,
+    row: Row,
+    commands: Vec<u8>,
+    received: u64,
+    /// The total number of tuples that the JVM may emit.
+    demand: u64,
+    is_active: bool,
+    is_draining: bool,
+    /// The number of `DONE` records that the JVM has not echoed yet.
+    unanswered: u32,
+}
+
+impl JavaSpout {
+    pub fn new(jvm: Option<Arc<Jvm>>, layout: Arc<Layout>) -> Self {
+        Self {
+            jvm,
+            layout,
+            channel: None,
+            waker: None,
+            carriers: Vec::new(),
+            row: Row::default(),
+            commands: Vec::new(),
+            received: 0,
+            demand: 0,
+            is_active: false,
+            is_draining: false,
+            unanswered: 0,
+        }
+    }
+
+    fn queue(&mut self, command: u8, number: u64) {
+        self.commands.push(command);
+        self.commands.extend(number.to_be_bytes());
+    }
+
+    fn send(&mut self) {
+        if let Some(channel) = self.channel.as_ref().filter(|_| !self.commands.is_empty()) {
+            channel.send(kind::DATA, &self.commands);
+        }
+        self.commands.clear();
+    }
+
+    fn settle(&mut self, outcome: u8, id: u64) {
+        if self.commands.is_empty() {
+            self.waker.iter().for_each(SpoutWaker::wake);
+        }
+
+        self.queue(outcome, id);
+        if !self.is_active || outcome == record::FAIL || self.commands.len() >= COMMAND_BYTES {
+            self.send();
+        }
+    }
+
+    fn set_active(&mut self, is_active: bool) {
+        self.is_active = is_active;
+        self.queue(record::ACTIVATE, is_active.into());
+        self.send();
+    }
+
+    fn apply(&mut self, mut records: Reader<'_>, out: &mut SpoutCollector<'_, u64>) -> Result<(), Malformed> {
+        while let Some(tag) = records.tag() {
+            match tag {
+                record::DONE => self.unanswered = self.unanswered.checked_sub(1).ok_or(Malformed)?,
+                record::EMIT => {
+                    self.row.decode(&mut records, &self.layout)?;
+                    self.received += 1;
+
+                    let stream = self.carriers[self.row.carrier];
+                    match self.row.split() {
+                        (&[id], values) => out.emit_on_with(stream, id, values),
+                        (_, values) => out.emit_on(stream, values),
+                    }
+                }
+                _ => return Err(Malformed),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Spout for JavaSpout {
+    type Id = u64;
+
+    fn declare(&self, streams: &mut Declarer) {
+        self.layout.declare(streams);
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        let jvm = self.jvm.as_ref().ok_or("the topology has no JVM")?;
+        self.carriers = self.layout.carriers.iter().map(|it| context.stream(&it.name)).collect::<Result<_, _>>()?;
+        self.channel = Some(jvm.open(context.task(), Arc::new(context.waker()).into(), context.health()));
+        self.waker = Some(context.waker());
+        Ok(())
+    }
+
+    fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
+        let room = out.capacity().max(1) as u64;
+        let frame = self.channel.as_mut().and_then(|channel| channel.receive(Duration::ZERO));
+        if let Some(frame) = &frame {
+            self.apply(Reader(frame), out).inspect_err(|_| self.channel.iter_mut().for_each(Channel::abort))?;
+        }
+
+        if self.received + room > self.demand {
+            self.demand = self.received + room;
+            self.queue(record::DEMAND, self.demand);
+        }
+        self.send();
+
+        Ok(match frame {
+            Some(_) => Next::More,
+            None if self.is_draining && self.unanswered == 0 => Next::Done,
+            None => Next::Wait,
+        })
+    }
+
+    fn ack(&mut self, id: u64) {
+        self.settle(record::ACK, id);
+    }
+
+    fn fail(&mut self, id: u64, _: FailureKind) {
+        self.settle(record::FAIL, id);
+    }
+
+    fn activate(&mut self) {
+        self.is_draining = false;
+        self.set_active(true);
+    }
+
+    fn deactivate(&mut self) {
+        self.set_active(false);
+    }
+
+    /// The tuples that the JVM has emitted ahead must still be sent.
+    fn drain(&mut self) -> bool {
+        self.set_active(false);
+        self.is_draining = true;
+        self.unanswered += 1;
+        self.queue(record::DONE, 0);
+        self.send();
+        true
+    }
+
+    fn close(&mut self) {
+        self.send();
+        self.channel.iter_mut().for_each(Channel::close);
+    }
+
+    /// The next instance must not open before this one has committed its position.
+    fn closing(&mut self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        let channel = self.channel.take()?;
+        Some(Box::pin(std::future::poll_fn(move |context| {
+            channel.set_waker(context.waker());
+            if channel.is_closed() { Poll::Ready(()) } else { Poll::Pending }
+        })))
+    }
+
+    /// Only the Java spout knows whether it replays a failed tuple.
+    fn abandoned(&self) -> Option<u64> {
+        Some(0)
+    }
+}

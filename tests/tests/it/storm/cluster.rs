@@ -1,0 +1,138 @@
+//! Tests Storm jars on clusters.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use squall_test_servers::{Kafka, Storm, wait_for};
+use squall_tests::whole::{SlotProcess, Whole, signal};
+
+use super::support::{Project, await_exit, files_in, jvms_of};
+
+/// Keeps many short-lived JVMs from spending their time on compiling.
+const QUICK_JVM: &str = "topology.worker.childopts=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC";
+
+/// Waits until a command prints all of `expected`.
+fn await_output(cluster: &Whole, line: &[&str], expected: &[&str]) {
+    wait_for(&format!("{expected:?} from {line:?}"), || {
+        let output = cluster.squall(line);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if expected.iter().all(|it| text.contains(it)) { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn the_output_equals_that_of_storms_local_cluster() {
+    let project = Project::new();
+    let mut storm = Command::new("java");
+    storm.args(["-XX:TieredStopAtLevel=1", "-Dstorm.local.sleeptime=0", "-Dstorm.jar=test.jar"]);
+    storm.arg(format!("-Djava.io.tmpdir={}", project.path("").display()));
+    storm.args(["-cp", &format!("{}/*:test.jar", Storm::server().display())]);
+    project.succeed(storm.args(["org.apache.storm.LocalCluster", "Conformance", &project.out()]));
+    let expected = project.lines();
+    assert!(expected.len() > 700, "{expected:?}");
+
+    let main = ["test.jar", "Conformance", &project.out(), "-c", QUICK_JVM];
+    project.succeed(&mut project.local(&main));
+    assert_eq!(project.lines(), expected);
+
+    let cluster = Whole::start(1, 3);
+    project.succeed(cluster.verb(&["jar", "-c", "topology.workers=3"]).args(main));
+    assert_eq!(project.lines(), expected);
+}
+
+#[test]
+fn status_and_logs_show_errors_hung_calls_and_crashes() {
+    let project = Project::new();
+    let cluster = Whole::start(1, 1);
+    let main = ["-c", &format!("out={}", project.out()), "test.jar", "Faults"];
+
+    project.succeed(cluster.verb(&["jar"]).args(main).arg("throw"));
+    await_output(&cluster, &["status"], &["no such customer at Faults.misbehave(Faults.java:"]);
+    await_output(&cluster, &["logs", "faults"], &["at squall.storm.BoltTask.execute"]);
+
+    project.succeed(cluster.verb(&["jar", "--update"]).args(main).arg("hang"));
+    await_output(&cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
+
+    assert!(cluster.json(&["rebalance", "faults", "-e", "reader=2"]).unwrap_err().contains("setNumTasks"));
+    assert!(cluster.json(&["autoscale", "faults", "reader=1..2"]).unwrap_err().contains("cannot scale automatically"));
+}
+
+/// Waits until the counts cover every word of the first `lines` lines.
+fn await_counts(kafka: &Kafka, lines: usize) {
+    wait_for("a count for every word", || {
+        let keys = kafka.kcat(&["-C", "-t", "counts", "-e", "-f", "%k\n", "-X", "fetch.wait.max.ms=5"], "");
+        let keys: BTreeSet<_> = keys.lines().collect();
+        let mut words = (0..lines).flat_map(|line| [1, 2, 3].map(|position| format!("{line}:{position}")));
+        words.find(|key| !keys.contains(key.as_str())).map_or(Ok(()), |key| Err(format!("{key} of {lines} is missing")))
+    });
+}
+
+/// Returns a slot that runs, and its JVM.
+fn running_slot(cluster: &Whole, index: usize) -> (SlotProcess, i32) {
+    wait_for("a slot with a JVM", || {
+        let slot = cluster.slots("words")?.into_iter().nth(index).ok_or("too few slots")?;
+        match jvms_of(slot.pid)[..] {
+            [jvm] => Ok((slot, jvm)),
+            ref jvms => Err(format!("{slot:?} has {jvms:?}")),
+        }
+    })
+}
+
+#[test]
+fn a_kafka_word_count_loses_no_row_through_faults_and_changes() {
+    let project = Project::new();
+    let kafka = &Kafka::start();
+    kafka.create_topic("lines", 3);
+    kafka.create_topic("counts", 1);
+
+    let cluster = Whole::start(1, 3);
+    let jars = files_in(&Storm::kafka_client()).join(",");
+    let timeout = "topology.worker.timeout.secs=6";
+    let main = ["test.jar", "KafkaWords", &kafka.brokers(), "--jars", &jars, "-c", QUICK_JVM, "-c", timeout];
+    project.succeed(cluster.verb(&["jar", "--wait"]).args(main));
+
+    let sent = &AtomicUsize::new(0);
+    std::thread::scope(|scope| {
+        let (_producing, stopped) = mpsc::sync_channel::<()>(0);
+        scope.spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
+                let first = sent.load(Ordering::SeqCst);
+                let lines: Vec<_> = (first..first + 20).map(|n| format!("{n} a{} b{} c\n", n % 7, n % 31)).collect();
+                kafka.kcat(&["-P", "-t", "lines", "-p", &(first % 3).to_string()], lines.concat());
+                sent.store(first + lines.len(), Ordering::SeqCst);
+            }
+        });
+        let catch_up = || await_counts(kafka, sent.load(Ordering::SeqCst) + 60);
+        catch_up();
+        await_output(&cluster, &["tap", "words", "split", "-n", "2"], &[r#""word":""#]);
+
+        for (index, fault) in [Signal::KILL, Signal::STOP].into_iter().enumerate() {
+            let (_, jvm) = running_slot(&cluster, index);
+            signal(jvm, fault);
+            await_exit(jvm);
+            catch_up();
+        }
+
+        let (slot, jvm) = running_slot(&cluster, 2);
+        cluster.kill_node(&slot.worker.clone(), &[slot]);
+        await_exit(jvm);
+        catch_up();
+
+        cluster
+            .json(&["rebalance", "words", "-w", "5", "-n", "2", "-e", "count=6", "-e", "lines=2", "--wait"])
+            .unwrap();
+        catch_up();
+
+        project.succeed(cluster.verb(&["jar", "--update", "--wait"]).args(main));
+        catch_up();
+    });
+    await_counts(kafka, sent.load(Ordering::SeqCst));
+
+    let (_, jvm) = running_slot(&cluster, 0);
+    cluster.json(&["kill", "words", "-w", "1"]).unwrap();
+    await_exit(jvm);
+}

@@ -1,0 +1,42 @@
+import java.util.Map;
+import org.apache.storm.Config;
+import org.apache.storm.StormSubmitter;
+import org.apache.storm.topology.TopologyBuilder;
+import org.apache.storm.tuple.Tuple;
+import org.apache.storm.tuple.Values;
+import org.apache.storm.utils.Utils;
+
+/** A topology whose bolt misbehaves in the way that the first argument names. */
+public final class Faults {
+    private Faults() {}
+
+    public static void main(String[] args) throws Exception {
+        String fault = args[0];
+        TopologyBuilder builder = new TopologyBuilder();
+        builder.setSpout("numbers", new Parts.Numbers(1));
+        builder.setBolt("faulty", new Parts.Lambda((bolt, tuple) -> misbehave(fault, bolt, tuple))).globalGrouping("numbers");
+        builder.setBolt("reader", Parts.Lambda.acking((bolt, tuple) -> { })).globalGrouping("faulty");
+
+        StormSubmitter.submitTopology("faults", Map.of(Config.TOPOLOGY_MESSAGE_TIMEOUT_SECS, 4), builder.createTopology());
+    }
+
+    private static void misbehave(String fault, Parts.Lambda bolt, Tuple tuple) {
+        switch (fault) {
+            case "throw" -> throw new IllegalStateException("no such customer");
+            case "unserializable" -> bolt.out.emit(new Values(Thread.currentThread()));
+            case "forget" -> bolt.record(System.getProperty("greeting"));
+            case "hang" -> {
+                bolt.out.reportError(new IllegalStateException("the database is slow"));
+                Utils.sleep(Long.MAX_VALUE);
+            }
+            case "extend" -> {
+                for (int step = 0; step < 30; step++) {
+                    bolt.out.resetTimeout(tuple);
+                    Utils.sleep(200);
+                }
+                bolt.out.ack(tuple);
+            }
+            default -> throw new IllegalArgumentException(fault);
+        }
+    }
+}

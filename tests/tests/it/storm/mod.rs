@@ -1,0 +1,5 @@
+//! Tests `squall jar` with Storm's own libraries and examples, and with the topologies in `java/`.
+
+mod cluster;
+mod local;
+mod support;

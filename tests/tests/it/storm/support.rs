@@ -1,0 +1,116 @@
+//! Builds the test topologies, and runs commands that use them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use squall_test_servers::{Storm, wait_for};
+use squall_tests::Daemon;
+use tempfile::TempDir;
+
+/// A folder with `test.jar`, and the file to which its components write.
+pub struct Project(TempDir);
+
+pub fn files_in(folder: &Path) -> Vec<String> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path().display().to_string()).collect()
+}
+
+/// Compiles the Java files in a folder, relative to this crate, with every warning as an error.
+pub fn compile(sources: &str, classes: &Path) {
+    let sources = files_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join(sources));
+    let class_path = format!("{}/lib/*:{}/*", Storm::home().display(), Storm::kafka_client().display());
+
+    let mut javac = Command::new("javac");
+    javac.args(["-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8", "-proc:none", "-Xlint:all", "-Werror"]);
+    javac.args(["-cp", &class_path, "-d"]).arg(classes);
+    javac.args(sources.iter().filter(|file| Path::new(file).extension().unwrap() == "java"));
+    assert!(javac.status().unwrap().success());
+}
+
+impl Project {
+    pub fn new() -> Self {
+        let project = Self(tempfile::tempdir().unwrap());
+        compile("tests/it/storm/java", &project.path("classes"));
+        project.succeed(Command::new("jar").args(["cf", "test.jar", "-C", "classes", "."]));
+        project
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn out(&self) -> String {
+        self.path("out").display().to_string()
+    }
+
+    /// Returns the recorded lines, sorted.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines: Vec<_> = fs::read_to_string(self.out()).unwrap().lines().map(str::to_owned).collect();
+        lines.sort();
+        lines
+    }
+
+    /// Returns `squall jar --local` with these further arguments.
+    pub fn local(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(squall_tests::binary::squall());
+        command.args(["jar", "--local", "-c", &format!("out={}", self.out())]).args(arguments);
+        command
+    }
+
+    /// Clears the recorded lines, and starts a command in the folder.
+    pub fn start(&self, command: &mut Command) -> Daemon {
+        fs::write(self.out(), "").unwrap();
+        fs::write(self.path("log"), "").unwrap();
+        if !command.get_envs().any(|(name, _)| name == "STORM_HOME") {
+            command.env("STORM_HOME", Storm::home());
+        }
+
+        Daemon::start(command.current_dir(&self.0).env("TMPDIR", self.0.path()), &self.path("log")).unwrap()
+    }
+
+    /// Runs a command, and returns its exit code and output.
+    pub fn run(&self, command: &mut Command) -> (i32, String) {
+        let mut process = self.start(command);
+        let status = wait_for("the command's end", || process.ended().unwrap().ok_or_else(|| process.said(30)));
+        (status.code().unwrap(), process.said(200))
+    }
+
+    #[track_caller]
+    pub fn succeed(&self, command: &mut Command) {
+        let (code, output) = self.run(command);
+        assert_eq!(code, 0, "{output}");
+    }
+
+    #[track_caller]
+    pub fn fail(&self, command: &mut Command, expected: &[&str]) {
+        let (code, output) = self.run(command);
+        assert!(code == 1 && expected.iter().all(|text| output.contains(text)), "{code} {expected:?}: {output}");
+    }
+
+    /// Starts a command, and returns it once a recorded line ends with `text`.
+    pub fn run_until(&self, command: &mut Command, text: &str) -> Daemon {
+        let mut process = self.start(command);
+        wait_for(&format!("{text:?} from {command:?}"), || {
+            assert!(process.ended().unwrap().is_none(), "{command:?}: {}", process.said(40));
+            self.lines().iter().any(|line| line.ends_with(text)).then_some(()).ok_or_else(|| process.said(40))
+        });
+        process
+    }
+}
+
+/// Returns the JVMs that a process has started for its topologies.
+pub fn jvms_of(parent: i32) -> Vec<i32> {
+    let is_child = |pid: &i32| {
+        fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|it| it.contains(&format!("\nPPid:\t{parent}\n")))
+    };
+    let pids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    pids.filter(is_child).filter(|pid| is_jvm(*pid)).collect()
+}
+
+fn is_jvm(pid: i32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains("squall.storm.Host"))
+}
+
+pub fn await_exit(jvm: i32) {
+    wait_for("the JVM's exit", || if is_jvm(jvm) { Err("it runs") } else { Ok(()) });
+}
