@@ -30,9 +30,9 @@ def write_pipeline(pipeline: Pipeline, folder: Path) -> Path:
     return path
 
 
-def isolated(squall: Path, folder: Path) -> Command:
+def isolated(squall: Path, folder: Path, *variables: str) -> Command:
     """Returns the start of a command that prints JSON, and ignores the user's settings and credentials."""
-    return ["env", "-i", f"HOME={folder}", squall, "-o", "json"]
+    return ["env", "-i", f"HOME={folder}", *variables, squall, "-o", "json"]
 
 
 @dataclass(frozen=True)
@@ -84,9 +84,9 @@ class Cluster:
 
 
 @contextmanager
-def start(squall: Path, folder: Path) -> Iterator[Cluster]:
+def start(squall: Path, folder: Path, *variables: str) -> Iterator[Cluster]:
     """Runs a cluster on free loopback ports, with its data in `folder`, until the block ends."""
-    program = isolated(squall, folder)
+    program = isolated(squall, folder, *variables)
     up = ["up", f"--masters={NODES}", f"--workers={NODES}", "--listen=127.0.0.1:0", "--data-dir=cluster"]
     with serve([*program, *up], folder / "cluster.log") as server:
         server.wait_until(lambda: '"connect":' in server.log.read_text())

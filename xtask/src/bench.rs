@@ -41,6 +41,8 @@ enum Suite {
     Kafka(Arguments),
     /// Measure the latency of exactly-once output from Kafka to Kafka on a cluster.
     Latency(Arguments),
+    /// Compare a Storm jar's rate and recovery with those on a Storm cluster.
+    Storm(Arguments),
     /// Compare the results of the TPC-H and TPC-DS queries with DuckDB's.
     Tpc(Arguments),
     /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
@@ -83,6 +85,7 @@ impl Options {
             Some(Suite::Cluster(it)) => ("nexmark.cluster", &it.args),
             Some(Suite::Kafka(it)) => ("nexmark.kafka", &it.args),
             Some(Suite::Latency(it)) => ("commit_latency", &it.args),
+            Some(Suite::Storm(it)) => ("storm", &it.args),
             Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),
             Some(Suite::Operators(it)) => ("operator_speed", &it.args),

@@ -17,6 +17,7 @@ const INSTALL_JDK: &str = "install one with `sudo apt-get install default-jdk-he
 const INSTALL_STORM: &str = "set STORM_HOME to an installation of Storm 2.4 or later, or download its library: \
     mvn -q dependency:copy -Dartifact=org.apache.storm:storm-client:2.8.3:pom -DoutputDirectory=storm && \
     mvn -q -f storm/storm-client-2.8.3.pom dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=lib && \
+    mvn -q dependency:copy -Dartifact=org.apache.storm:storm-client:2.8.3 -DoutputDirectory=storm/lib && \
     export STORM_HOME=\"$PWD/storm\"";
 
 /// An error in submitting or running a Storm jar.

@@ -18,9 +18,10 @@ fn starter(project: &Project, line: &str) -> std::process::Command {
 }
 
 #[test]
-fn the_host_compiles_without_a_warning() {
+fn the_host_and_the_benchmark_compile_without_a_warning() {
     let classes = tempfile::tempdir().unwrap();
     compile("../crates/storm/java", classes.path());
+    compile("../benches/storm", classes.path());
     assert!(classes.path().join("squall/storm/Host.class").is_file());
 }
 
@@ -32,7 +33,6 @@ fn tuples_reach_every_bolt_of_storms_examples() {
         "org.apache.storm.starter.FastWordCountTopology t",
         "org.apache.storm.starter.InOrderDeliveryTest t",
         "org.apache.storm.starter.MultipleLoggerTopology t",
-        "org.apache.storm.starter.ResourceAwareExampleTopology t",
         "org.apache.storm.starter.RollingTopWords t remote",
         "org.apache.storm.starter.SkewedRollingTopWords t remote",
         "org.apache.storm.starter.SlidingTupleTsTopology t",

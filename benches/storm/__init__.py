@@ -1,0 +1,1 @@
+"""Compares a Storm jar on Squall with the same jar on a Storm cluster."""
