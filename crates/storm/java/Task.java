@@ -131,7 +131,7 @@ abstract class Task implements IErrorReporter {
     private synchronized void finish() {
         if (!isClosed) {
             isClosed = true;
-            worker.localTasks.remove(Integer.valueOf(place.task()));
+            worker.remove(place.task());
             outbox.signal(Link.CLOSE, "");
         }
     }

@@ -88,6 +88,14 @@ final class Worker {
                 new HashMap<>(), new HashMap<>(), new AtomicBoolean(), metrics);
     }
 
+    /** Forgets a task that has closed. After a rebalance, its next instance may register the same gauges here. */
+    void remove(int task) {
+        localTasks.remove(Integer.valueOf(task));
+
+        List<Object> gauges = List.copyOf(metrics.getTaskGauges(task).values());
+        metrics.getRegistry().removeMatching((name, metric) -> gauges.contains(metric));
+    }
+
     /** Unpacks the scripts of shell components, and starts the metrics reporters and the worker hooks. */
     void start(Path jar) throws IOException, ReflectiveOperationException {
         try (ZipFile zip = new ZipFile(jar.toFile())) {

@@ -56,8 +56,34 @@ fn status_and_logs_show_errors_hung_calls_and_crashes() {
 
     project.succeed(cluster.verb(&["jar", "--update"]).args(main).arg("hang"));
     await_output(&cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
+}
 
-    assert!(cluster.json(&["rebalance", "faults", "-e", "reader=2"]).unwrap_err().contains("setNumTasks"));
+#[test]
+fn a_task_closes_before_its_next_instance_opens() {
+    let project = Project::new();
+    let cluster = Whole::start(1, 1);
+    let out = format!("out={}", project.out());
+    let main =
+        ["--wait", "-c", &out, "-c", "lifecycle=1", "-c", "topology.acker.executors=0", "test.jar", "Faults", "forget"];
+    let await_calls = |expected: &str| {
+        wait_for(expected, || {
+            let text = std::fs::read_to_string(project.out()).unwrap();
+            let calls = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("reader#4 "))).join(" ");
+            if calls == expected { Ok(()) } else { Err(text) }
+        });
+    };
+
+    project.succeed(cluster.verb(&["jar"]).args(main));
+    await_calls("prepare");
+    let slots = cluster.slots("faults").unwrap();
+    cluster.json(&["rebalance", "faults", "-e", "reader=2", "--wait"]).unwrap();
+    await_calls("prepare cleanup prepare");
+    assert_eq!(cluster.slots("faults").unwrap(), slots, "the slot has restarted");
+
+    project.succeed(cluster.verb(&["jar", "--update"]).args(main));
+    await_calls("cleanup prepare");
+
+    assert!(cluster.json(&["rebalance", "faults", "-e", "reader=3"]).unwrap_err().contains("setNumTasks"));
     assert!(cluster.json(&["autoscale", "faults", "reader=1..2"]).unwrap_err().contains("cannot scale automatically"));
 }
 

@@ -15,7 +15,7 @@ public final class Faults {
         TopologyBuilder builder = new TopologyBuilder();
         builder.setSpout("numbers", new Parts.Numbers(1));
         builder.setBolt("faulty", new Parts.Lambda((bolt, tuple) -> misbehave(fault, bolt, tuple))).globalGrouping("numbers");
-        builder.setBolt("reader", Parts.Lambda.acking((bolt, tuple) -> { })).globalGrouping("faulty");
+        builder.setBolt("reader", Parts.Lambda.acking((bolt, tuple) -> { })).setNumTasks(2).globalGrouping("faulty");
 
         StormSubmitter.submitTopology("faults", Map.of(Config.TOPOLOGY_MESSAGE_TIMEOUT_SECS, 4), builder.createTopology());
     }

@@ -5,6 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
@@ -123,7 +124,21 @@ public final class Parts {
         public void prepare(Map<String, Object> conf, TopologyContext context, OutputCollector out) {
             this.context = context;
             this.out = out;
-            held = new java.util.ArrayList<>();
+            held = new ArrayList<>();
+
+            context.registerGauge("calls", () -> calls);
+            recordLifecycle("prepare");
+        }
+
+        @Override
+        public void cleanup() {
+            recordLifecycle("cleanup");
+        }
+
+        private void recordLifecycle(String call) {
+            if (context.getConf().containsKey("lifecycle")) {
+                record(call);
+            }
         }
 
         @Override
