@@ -10,7 +10,6 @@ from harness.options import SQUALL, Options, base_parser, parse, positive_int
 from harness.process import RunError, wait_for
 from harness.report import print_table, ratios, spread
 from harness.suite import alternate
-
 from storm import clusters
 
 STORMS = {"storm": {}, "storm-batched": {"topology.producer.batch.size": 100, "topology.transfer.batch.size": 100}}

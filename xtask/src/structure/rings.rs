@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every allowed crate, with its ring. Ring 4 holds the project's tools, on which no product crate depends.
-const RINGS: [(&str, u8); 32] = [
+const RINGS: [(&str, u8); 33] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -82,6 +82,7 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-demo", "squall-operators"),
     ("squall-demo", "squall-connectors"),
     ("squall-cli", "squall-pipeline"),
+    ("squall-cli", "squall-storm"),
     ("squall-cli", "squall-operators"),
     ("squall-cli", "squall-formats"),
     ("squall-cli", "squall-connectors"),
