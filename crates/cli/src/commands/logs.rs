@@ -8,6 +8,7 @@ use serde_json::json;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_proto::{Failure, v1};
 use squall_types::{Retry, duration};
+use tokio::time::Instant;
 
 use super::placement;
 use crate::client::{Output, Session, now};
@@ -53,30 +54,55 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
     };
     // Remember the slots whose logs are unavailable, because the masters repeat the notice on every attempt.
     let mut missing = BTreeSet::new();
+    let mut progress = Instant::now();
     loop {
         let call = |link| {
             let request = request.clone();
             async move { TopologiesClient::new(link).logs(request).await }
         };
         let mut stream = session.client.ask(call).await?;
-        loop {
+
+        // The lines of `--tail` and an unfinished last line have no position, so a new stream would repeat them. They
+        // are printed when the stream is complete.
+        let mut held = String::new();
+        let status = loop {
             let some = match stream.message().await {
                 Ok(Some(some)) => some,
-                Ok(None) => return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
-                // The master has stopped or lost leadership. Another continues from the same positions.
-                Err(status) if args.follow && may_go_on(&status) => break,
-                Err(status) => return Err(stream_error(&status)),
+                Ok(None) => {
+                    write_on(&held)?;
+                    return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+                }
+                Err(status) => break status,
             };
             if let Some(change_notice) = change_notice(&mut missing, &some) {
                 eprintln!("{change_notice}");
             }
+
             let text: String =
                 some.lines.iter().map(|line| format_line(&some, line, session.settings.output)).collect();
+            if !args.follow && some.mark.is_none() {
+                held.push_str(&text);
+                continue;
+            }
             if !write_on(&text)? {
                 return Ok(ExitCode::SUCCESS);
             }
             remember(&mut request.after, some);
+            progress = Instant::now();
+        };
+
+        if !may_go_on(&status) {
+            return Err(stream_error(&status));
         }
+        if !args.follow {
+            if progress.elapsed() >= session.settings.timeout {
+                return Err(stream_error(&status));
+            }
+            // The exit code depends only on the stream that completes.
+            missing.clear();
+        }
+
+        // The master has stopped or lost leadership. Another continues from the same positions.
         session.client.forget();
         tokio::time::sleep(PAUSE).await;
     }

@@ -9,8 +9,8 @@ use squall_proto::v1::cluster_server::{Cluster, ClusterServer};
 use squall_proto::v1::topologies_server::{Topologies, TopologiesServer};
 use squall_proto::{Failure, v1};
 use squall_types::{Code, Retry, codes};
-use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
+use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::commands::answers;
@@ -36,6 +36,8 @@ pub enum ClusterState {
     Leaderless,
     /// The master has not formed a cluster.
     Unformed,
+    /// The leader steps down during each log stream, unless the request resumes an earlier one.
+    Electing,
 }
 
 impl ClusterState {
@@ -50,6 +52,7 @@ impl ClusterState {
             "denying" => Self::Denying,
             "leaderless" => Self::Leaderless,
             "unformed" => Self::Unformed,
+            "electing" => Self::Electing,
             _ => panic!("no mood is called {name}"),
         }
     }
@@ -95,6 +98,24 @@ type Many<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 fn refusal(grpc: tonic::Code, code: Code, cause: &str, next_step: &str, retry: Retry) -> Status {
     let (cause, next_step) = (cause.to_owned(), next_step.to_owned());
     Failure { grpc, code, cause, next_step, retry, leader: None }.into()
+}
+
+/// Returns a log stream that breaks, or its continuation. Only the first file's lines have a position, and with `tail`
+/// none do.
+fn interrupted_logs(request: &v1::LogsRequest) -> Many<v1::LogsResponse> {
+    let mut files = answers::logs(ClusterState::Healthy, request);
+    if !request.after.is_empty() {
+        return Box::pin(tokio_stream::iter(files.into_iter().skip(1).map(Ok)));
+    }
+
+    files[0].mark = request.tail.is_none().then_some(v1::LogMark { file: 1, offset: 26 });
+    let error = refusal(tonic::Code::Unavailable, codes::NOT_LEADER, "not the leader", "try again", Retry::Later);
+    let items = files.into_iter().take(2).map(Ok).chain([Err(error)]);
+    // The pauses make the server send the lines before it sees the error.
+    Box::pin(tokio_stream::iter(items).then(|item| async move {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        item
+    }))
 }
 
 impl Service {
@@ -206,6 +227,9 @@ impl Topologies for Service {
     type LogsStream = Many<v1::LogsResponse>;
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Answer<Self::LogsStream> {
+        if *self.0.lock().unwrap() == ClusterState::Electing {
+            return Ok(Response::new(interrupted_logs(request.get_ref())));
+        }
         self.many(|cluster_state| answers::logs(cluster_state, request.get_ref()))
     }
     async fn submit(&self, _: Request<Streaming<v1::SubmitRequest>>) -> Answer<v1::SubmitResponse> {
