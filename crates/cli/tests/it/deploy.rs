@@ -48,6 +48,35 @@ fn an_invalid_configuration_is_refused() {
 }
 
 #[test]
+fn the_variables_of_kubernetes_services_are_ignored() {
+    let show = |verb: &str, variables: &[(String, &str)]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
+        command.env_clear().env("HOME", "/nowhere").envs(variables.iter().cloned());
+        command.args(["config", verb, "--effective"]).output().unwrap()
+    };
+    let links = [
+        ("SERVICE_HOST", "10.0.0.1"),
+        ("SERVICE_PORT", "80"),
+        ("SERVICE_PORT_HTTP", "80"),
+        ("PORT", "tcp://10.0.0.1:80"),
+        ("PORT_80_TCP", "tcp://10.0.0.1:80"),
+        ("PORT_80_TCP_PORT", "80"),
+    ];
+    let services = ["DASHBOARD", "MASTER", "SLOTS", "TLS", "LOG", "CHECKPOINTS_KEEP_KILLED"];
+    let of_service = |service: &str| links.map(|(suffix, value)| (format!("SQUALL_{service}_{suffix}"), value));
+    let variables: Vec<_> = services.into_iter().flat_map(of_service).collect();
+
+    for verb in ["show", "show-worker"] {
+        let output = show(verb, &variables);
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(output.stdout, show(verb, &[]).stdout);
+    }
+
+    let mistake = show("show", &[("SQUALL_DASHBOARD_PORT".to_owned(), "8080")]);
+    assert!(String::from_utf8_lossy(&mistake.stderr).contains("SQ6003"), "{mistake:?}");
+}
+
+#[test]
 fn units_use_existing_commands_and_flags() {
     let mut units = Vec::new();
     files(&deploy(), "service", &mut units);

@@ -140,6 +140,18 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
     Ok(loading.effective)
 }
 
+/// Returns `true` for the variables that Kubernetes sets for each Service, such as
+/// `SQUALL_DASHBOARD_PORT=tcp://10.0.0.1:7401` for one named `squall-dashboard`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let is_address = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
+    let has_port_number = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|it: char| it.is_ascii_digit()));
+
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || has_port_number
+        || (name.ends_with("_PORT") && is_address)
+}
+
 struct Loading<C> {
     effective: Effective<C>,
     errors: Vec<ConfigError>,
@@ -201,14 +213,17 @@ impl<C: Configured> Loading<C> {
         }
     }
 
-    /// Applies an environment variable. Ignores a variable whose name is not close to any setting's, because
-    /// orchestrators set variables such as `SQUALL_PORT` for a service named `squall`.
+    /// Applies an environment variable. An unknown name is an error only if it looks like a misspelled setting, because
+    /// other programs also set variables with the prefix.
     fn variable(&mut self, name: &str, value: &str) {
         let Some(rest) = name.strip_prefix(PREFIX) else { return };
         let origin = Origin::Variable(name.to_owned());
         if let Some(setting) = C::settings().iter().find(|setting| setting.variable() == name) {
             self.set(origin, setting.key, &Raw::Word(value.to_owned()));
-        } else if !NON_DAEMON_VARIABLES.contains(&rest) && !name.starts_with(SECRET_PREFIX) {
+        } else if !NON_DAEMON_VARIABLES.contains(&rest)
+            && !name.starts_with(SECRET_PREFIX)
+            && !is_service_link(name, value)
+        {
             let variables: Vec<_> = C::settings().iter().map(Setting::<C>::variable).collect();
             let known = variables.iter().filter_map(|variable| variable.strip_prefix(PREFIX));
             if let Some(nearest) = nearest(rest, known) {
