@@ -2,6 +2,15 @@ image:
   repository: squall
   tag: "0.4.0-dev"
   pullPolicy: IfNotPresent
+# Credentials for private registries, such as [{ name: registry }].
+imagePullSecrets: []
+
+# The account of masters and workers. By default they use the namespace's. Its API token is never mounted.
+serviceAccount:
+  create: false
+  # An existing account or, with `create`, the new one's name, which defaults to RELEASE-squall.
+  name: ""
+  annotations: {}
 
 # Read the namespace and the existing StatefulSets, to refuse values that Kubernetes would reject later or without advice.
 # Turn this off if Helm's user may not read them.
@@ -16,6 +25,13 @@ masters:
     requests: { cpu: 250m, memory: 128Mi }
   # More host names for the dashboard, such as an Ingress's. The Service's names in cluster.local are always allowed.
   dashboardHosts: []
+  # These have the same form as in a pod's spec. Variables can change any setting, such as SQUALL_LOG_LEVEL.
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  nodeSelector: {}
+  tolerations: []
 
 workers:
   replicas: 3
@@ -40,6 +56,31 @@ workers:
   storageClass: ""
   resources:
     requests: { cpu: "1", memory: 1Gi }
+  # Names of Secrets to mount. A pipeline reads a key with { file = "/etc/squall/secrets/NAME/KEY" }.
+  secrets: []
+  # These have the same form as in a pod's spec. A pipeline can read variables named SQUALL_SECRET_*.
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  nodeSelector: {}
+  tolerations: []
+
+# The Service RELEASE-squall-ingest, a stable address for `http` sources. HAProxy pods behind it forward each port to
+# the worker that listens on it.
+ingest:
+  # A name and a port for each source, such as { readings: 8080 }. Without ports, nothing is created.
+  ports: {}
+  serviceType: ClusterIP
+  serviceAnnotations: {}
+  # The cluster's DNS domain. HAProxy resolves only full names.
+  clusterDomain: cluster.local
+  image: docker.io/library/haproxy:3.0
+  replicas: 2
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+  nodeSelector: {}
+  tolerations: []
 
 # Secrets containing ca.crt, and POD.crt and POD.key for each pod, such as RELEASE-squall-master-0.crt. Create them with
 # `squall certs issue`, passing the pod's headless service name as --host. Daemons reload a secret that changes. Without

@@ -92,3 +92,68 @@ fn the_autoscaler_owns_the_number_of_workers() {
     let inverted = render(&[&on[..], &["workers.autoscaling.minReplicas=5"]].concat());
     assert!(inverted.unwrap_err().contains("minReplicas <= maxReplicas"));
 }
+
+#[test]
+fn pod_values_reach_only_their_own_role() {
+    let rendered = render(&[
+        "workers.env[0].name=TZ,workers.env[0].value=UTC",
+        "workers.envFrom[0].secretRef.name=variables",
+        "workers.secrets={plant.db}",
+        "workers.nodeSelector.pool=streams",
+        "workers.tolerations[0].key=spot",
+    ])
+    .unwrap();
+    let expected = [
+        "- name: TZ",
+        r#"envFrom: [{"secretRef":{"name":"variables"}}]"#,
+        "SQUALL_SECRETS_FOLDERS",
+        r#"mountPath: "/etc/squall/secrets/plant.db""#,
+        r#"secretName: "plant.db""#,
+        r#"nodeSelector: {"pool":"streams"}"#,
+        r#"tolerations: [{"key":"spot"}]"#,
+    ];
+
+    for text in expected {
+        let found = ["master", "worker"].map(|role| manifest(&rendered, "StatefulSet", role).contains(text));
+        assert_eq!(found, [false, true], "{text} in {rendered}");
+    }
+}
+
+#[test]
+fn every_pod_gets_the_pull_secrets_and_no_service_variables() {
+    let rendered = render(&["imagePullSecrets[0].name=registry", "ingest.ports.readings=8080"]).unwrap();
+
+    assert_eq!(values(&rendered, "imagePullSecrets"), [r#"[{"name":"registry"}]"#; 3]);
+    assert_eq!(values(&rendered, "enableServiceLinks"), ["false"; 3]);
+}
+
+#[test]
+fn daemons_use_a_new_or_an_existing_service_account() {
+    let new = render(&["serviceAccount.create=true"]).unwrap();
+    assert_eq!(values(&new, "serviceAccountName"), ["\"test-squall\""; 2]);
+    assert!(values(&new, "kind").contains(&"ServiceAccount"));
+
+    let existing = render(&["serviceAccount.name=streams"]).unwrap();
+    assert_eq!(values(&existing, "serviceAccountName"), ["\"streams\""; 2]);
+    assert!(!values(&existing, "kind").contains(&"ServiceAccount"));
+}
+
+#[test]
+fn each_ingest_port_is_forwarded_to_the_workers() {
+    assert!(!render(&[]).unwrap().contains("test-squall-ingest"));
+
+    let rendered = render(&["ingest.ports.a=8080,ingest.ports.b=8081", "ingest.clusterDomain=example"]).unwrap();
+    assert_eq!(values(manifest(&rendered, "Service", "ingest"), "port"), ["8080", "8081"]);
+    let config = manifest(&rendered, "ConfigMap", "ingest");
+    assert!(config.contains(".svc.example:8080 ") && config.contains(".svc.example:8081 "), "{config}");
+
+    for (setting, advice) in [
+        ("ingest.ports.a=80", "its own port"),
+        ("ingest.ports.a=7500", "its own port"),
+        ("ingest.ports.a=8080,ingest.ports.b=8080", "its own port"),
+        ("ingest.ports.a_b=8080", "invalid name"),
+        ("ingest.ports={8080}", "must map names to ports"),
+    ] {
+        assert!(render(&[setting]).unwrap_err().contains(advice), "{setting}");
+    }
+}

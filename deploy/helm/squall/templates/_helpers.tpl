@@ -24,6 +24,40 @@ app.kubernetes.io/name: squall
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
+{{- /* The name of the daemons' service account, or nothing. `--reuse-values` omits keys that an older chart lacked. */ -}}
+{{- define "squall.serviceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "squall.name" $ }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* The part of a pod's spec that all roles share. */ -}}
+{{- define "squall.podSettings" -}}
+# No pod calls the Kubernetes API, and slots run user code.
+automountServiceAccountToken: false
+# Kubernetes would set SQUALL_* variables for each Service whose name starts with "squall".
+enableServiceLinks: false
+{{- with .root.Values.imagePullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- with .values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels:
+              {{- include "squall.labels" .root | nindent 14 }}
+              app.kubernetes.io/component: {{ .role }}
+{{- end -}}
+
 {{- /* Fails unless the TLS values give both roles a secret, or neither, without sharing keys. */ -}}
 {{- define "squall.checkTls" -}}
 {{- $master := .masterSecretName | default .secretName -}}

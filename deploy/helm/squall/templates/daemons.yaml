@@ -10,6 +10,7 @@
 {{- /* Running slots as another user requires root with a few capabilities. */}}
 {{- $apart := and (eq $role "worker") $root.Values.workers.slotsRunAs }}
 {{- $autoscaled := and (eq $role "worker") $root.Values.workers.autoscaling.enabled }}
+{{- $secrets := and (eq $role "worker") $values.secrets | default (list) }}
 {{- $existing := dict }}
 {{- if $root.Values.checkCluster }}
 {{- $existing = lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" $name $role) }}
@@ -46,8 +47,10 @@ spec:
     spec:
       # On SIGTERM, a worker migrates its executors for up to 15 s, and then drains its slots.
       terminationGracePeriodSeconds: 30
-      # Squall does not call the Kubernetes API, and slots run user code.
-      automountServiceAccountToken: false
+      {{- include "squall.podSettings" (dict "root" $root "role" $role "values" $values) | nindent 6 }}
+      {{- with include "squall.serviceAccount" $root }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       securityContext:
         runAsNonRoot: {{ not $apart }}
         runAsUser: {{ ternary 0 10001 (not (empty $apart)) }}
@@ -55,16 +58,6 @@ spec:
         # Otherwise each restart would make the daemon's private files accessible to the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "squall.labels" $root | nindent 20 }}
-                    app.kubernetes.io/component: {{ $role }}
       containers:
         - name: {{ $role }}
           image: "{{ $root.Values.image.repository }}:{{ $root.Values.image.tag }}"
@@ -115,6 +108,16 @@ spec:
             - name: SQUALL_TLS_KEY
               value: "/etc/squall/tls/$(POD_NAME).key"
             {{- end }}
+            {{- if $secrets }}
+            - name: SQUALL_SECRETS_FOLDERS
+              value: /etc/squall/secrets
+            {{- end }}
+            {{- with $values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with $values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
             - { name: grpc, containerPort: {{ $grpc }} }
             - { name: http, containerPort: {{ add $grpc 1 }} }
@@ -136,6 +139,12 @@ spec:
             {{- if $secret }}
             - { name: tls, mountPath: /etc/squall/tls, readOnly: true }
             {{- end }}
+            {{- range $index, $secretName := $secrets }}
+            - { name: secret-{{ $index }}, mountPath: "/etc/squall/secrets/{{ $secretName }}", readOnly: true }
+            {{- end }}
+            {{- with $values.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
@@ -156,6 +165,14 @@ spec:
               {{- end }}
               {{- end }}
             {{- end }}
+        {{- end }}
+        {{- range $index, $secretName := $secrets }}
+        # The slots' user is not in the pod's group.
+        - name: secret-{{ $index }}
+          secret: { secretName: {{ quote $secretName }}, defaultMode: 0444 }
+        {{- end }}
+        {{- with $values.volumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }
