@@ -4,10 +4,8 @@
 # The dashboard is at http://127.0.0.1:7401.
 
 x-squall: &squall
-  build:
-    context: ../..
-    dockerfile: deploy/docker/Dockerfile
   image: squall
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   ulimits:
@@ -30,6 +28,10 @@ x-worker: &worker
 services:
   master-1:
     <<: *master
+    # Only this service builds the image, because Docker can refuse concurrent builds of one tag.
+    build:
+      context: ../..
+      dockerfile: deploy/docker/Dockerfile
     environment: { SQUALL_NAME: master-1, SQUALL_ADVERTISE: "master-1:7400", SQUALL_CONNECT: "master-1:7400" }
     volumes: ["./master.toml:/etc/squall/master.toml:ro", "master-1:/var/lib/squall"]
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
