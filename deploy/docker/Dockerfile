@@ -1,6 +1,7 @@
-# Squall in a container: one image for masters, workers and the command line, and a variant with Python.
+# Squall in a container: one image for masters, workers and the command line, and variants with Python and Java.
 # docker build -f deploy/docker/Dockerfile -t squall .
 # docker build -f deploy/docker/Dockerfile --target python -t squall:python .
+# docker build -f deploy/docker/Dockerfile --target java -t squall:java .
 
 # This image has glibc 2.36. A program needs a glibc at least as new as the one it was built with, so build topologies
 # on Debian 12 or an older system, or link them statically.
@@ -34,6 +35,13 @@ USER root
 RUN apt-get update && apt-get install -y --no-install-recommends python3 python3-venv && rm -rf /var/lib/apt/lists/* \
     && python3 -m venv /opt/python
 ENV SQUALL_PYTHON=/opt/python/bin/python SQUALL_SLOTS_ENVIRONMENT=SQUALL_PYTHON
+USER squall
+
+# Runs Storm jars, as a worker or with `squall jar`. The JDK links its manual pages into a folder that slim images lack.
+FROM runtime AS java
+USER root
+RUN mkdir -p /usr/share/man/man1 \
+    && apt-get update && apt-get install -y --no-install-recommends openjdk-17-jdk-headless && rm -rf /var/lib/apt/lists/*
 USER squall
 
 # The last stage is the default.
