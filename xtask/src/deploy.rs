@@ -40,16 +40,17 @@ pub fn run() -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds both variants of the image around the debug binary.
-pub fn image() -> Result<(), Error> {
-    tools::image_builder()?;
-    crate::testing::build_programs()?;
+/// Checks the chart on an API server, builds the images, and runs Compose and the chart in a virtual machine.
+pub fn containers() -> Result<(), Error> {
+    tools::virtual_machine()?;
+    let kubernetes = tools::kubernetes()?;
     let metadata = Metadata::read()?;
-    let script = Cmd::at(&metadata.workspace_root.join("deploy/tests/image.sh"), &[]);
-    script.arg(metadata.target_directory.join("debug/squall")).arg(tools::cache()).run()
-}
+    let script = |name: &str| Cmd::at(&metadata.workspace_root.join("deploy/tests").join(name), &[]);
 
-/// Installs and upgrades the chart on a Kubernetes API server.
-pub fn chart() -> Result<(), Error> {
-    Cmd::at(&Metadata::read()?.workspace_root.join("deploy/tests/chart.sh"), &[]).arg(tools::kubernetes()?).run()
+    script("admission.sh").arg(&kubernetes).run()?;
+
+    // A debug binary is too slow for an emulated machine.
+    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).run()?;
+    let binary = metadata.target_directory.join("release/squall");
+    script("vm.sh").arg(binary).arg(kubernetes).arg(tools::cache().join("vm")).run()
 }

@@ -38,10 +38,8 @@ pub enum Step {
     Bugs,
     /// Every way to install Squall, and `cargo package`.
     Install,
-    /// Both variants of the container image, built with podman.
-    Image,
-    /// The Helm chart, on a Kubernetes API server.
-    Chart,
+    /// The images, and the Compose file and the Helm chart in a virtual machine.
+    Containers,
     /// A rolling upgrade from each release, and a comparison of the public API with that of the latest.
     Upgrade,
 }
@@ -126,12 +124,11 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("install --git", install::from_git);
         steps.run("package", install::package);
     }
-    let deployments = [(Step::Image, "image", deploy::image as fn() -> _), (Step::Chart, "chart", deploy::chart)];
-    for (_, name, run) in deployments.into_iter().filter(|(step, ..)| wanted(*step)) {
+    if wanted(Step::Containers) {
         if tools::can_create_hosts()? {
-            steps.run(name, run);
+            steps.run("containers", deploy::containers);
         } else {
-            steps.skip(name, tools::NEEDS_ROOT);
+            steps.skip("containers", tools::NEEDS_ROOT);
         }
     }
     if wanted(Step::Upgrade) {

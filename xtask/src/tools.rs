@@ -8,6 +8,8 @@ use crate::shell::Cmd;
 const NEXTEST_VERSION: &str = "0.9.132";
 const DENY_VERSION: &str = "0.19.0";
 const SEMVER_CHECKS_VERSION: &str = "0.51.0";
+/// The kubelet must support the containerd of the virtual machine's Debian release.
+const KUBERNETES_VERSION: &str = "1.34";
 const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 
 /// The reason shown for tests that [`can_create_hosts`] rules out.
@@ -114,19 +116,23 @@ pub fn perf() -> Result<(), Error> {
     require(&Cmd::at(Path::new("perf"), &["--version"]), "linux-perf")
 }
 
-/// Ensures that the tools that build the container image are installed.
-pub fn image_builder() -> Result<(), Error> {
+/// Ensures that the tools that build the images and run the virtual machine are installed.
+pub fn virtual_machine() -> Result<(), Error> {
+    require(&Cmd::at(Path::new("qemu-system-x86_64"), &["--version"]), "qemu-system-x86")?;
+    require(&Cmd::at(Path::new("mke2fs"), &["-V"]), "e2fsprogs")?;
+
     let packages = ["podman", "buildah", "crun", "debootstrap"];
     packages.into_iter().try_for_each(|name| require(&Cmd::at(Path::new(name), &["--version"]), name))
 }
 
-/// Returns a folder with Kubernetes, etcd and Helm. They are installed once from conda-forge into the user's cache.
+/// Returns a folder with Kubernetes, etcd, CoreDNS and Helm. They are installed once from conda-forge into the user's
+/// cache.
 pub fn kubernetes() -> Result<PathBuf, Error> {
-    let root = cache().join("kubernetes");
+    let root = cache().join(format!("kubernetes-{KUBERNETES_VERSION}"));
     if !root.join("bin/kube-apiserver").exists() {
         let create = Cmd::at(Path::new("micromamba"), &["create", "--yes", "--quiet", "--channel", "conda-forge"]);
-        let packages = ["kubernetes-server", "kubernetes-client", "etcd", "kubernetes-helm"];
-        create.arg("--prefix").arg(&root).args(packages).run()?;
+        let packages = ["server", "node", "client"].map(|part| format!("kubernetes-{part}={KUBERNETES_VERSION}"));
+        create.arg("--prefix").arg(&root).args(packages).args(["etcd", "coredns", "kubernetes-helm"]).run()?;
     }
     Ok(root.join("bin"))
 }

@@ -1,33 +1,16 @@
 #!/bin/bash
-# Usage: chart.sh FOLDER_WITH_KUBERNETES_PROGRAMS
+# Usage: admission.sh FOLDER_WITH_KUBERNETES_PROGRAMS
 # Installs and upgrades the chart on a real Kubernetes API server, in a network namespace with only loopback. Needs root.
-# There is no kubelet, so pods are created but never run.
+# These checks need no running pod, so they stay outside the slow virtual machine.
 set -euo pipefail
 if [ "${2:-}" != isolated ]; then exec unshare --net "$0" "$1" isolated; fi
 PATH=$(realpath "$1"):$PATH
-dir=$(mktemp -d) servers=()
+source "$(dirname "$0")/lib.sh"
+dir=$(mktemp -d)
 cp -r "$(dirname "$0")/../helm/squall" "$dir/chart"
 cd "$dir"
-trap 'kill -KILL "${servers[@]}"; wait 2>/dev/null; rm -rf "$dir"' EXIT
-export HOME=$dir KUBECONFIG=$dir/config
+trap 'jobs -p | xargs -r kill -KILL; wait 2>/dev/null; rm -rf "$dir"' EXIT
 
-start() {
-    "$@" >"$1.log" 2>&1 &
-    servers+=($!)
-}
-fail() {
-    echo "failed: $*" >&2
-    exit 1
-}
-# Repeats a command until it succeeds.
-eventually() {
-    for _ in $(seq 240); do
-        if "$@" >/dev/null 2>&1; then return; fi
-        sleep 0.5
-    done
-    tail -n 5 ./*.log >&2
-    fail "$*"
-}
 has_pods() { [ "$(kubectl --namespace "$1" get pods --output name | wc -l)" = "$2" ]; }
 of_set() { kubectl --namespace baseline get statefulset "t-squall-$1" --output "jsonpath={$2}"; }
 deploy() { helm upgrade --install t ./chart --reuse-values --namespace "$@" >helm.log 2>&1; }
@@ -38,25 +21,7 @@ refused() {
 }
 
 ip link set lo up
-openssl genrsa -out sa.key 2048 2>/dev/null
-token=$(openssl rand -hex 16)
-echo "$token,admin,admin,system:masters" >tokens.csv
-start etcd --data-dir etcd --listen-peer-urls http://127.0.0.1:22280 \
-    --listen-client-urls http://127.0.0.1:22279 --advertise-client-urls http://127.0.0.1:22279
-start kube-apiserver --etcd-servers=http://127.0.0.1:22279 --secure-port=22243 \
-    --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
-    --cert-dir=certs --token-auth-file=tokens.csv --authorization-mode=RBAC \
-    --service-cluster-ip-range=10.0.0.0/24 --service-account-issuer=test \
-    --service-account-key-file=sa.key --service-account-signing-key-file=sa.key
-{
-    kubectl config set-cluster t --server=https://127.0.0.1:22243 --certificate-authority="$dir/certs/apiserver.crt"
-    kubectl config set-credentials t --token="$token"
-    kubectl config set-context t --cluster=t --user=t
-    kubectl config use-context t
-} >/dev/null
-eventually kubectl get --raw /readyz
-start kube-controller-manager --kubeconfig=config --secure-port=0 --leader-elect=false \
-    --controllers=statefulset,serviceaccount,disruption,garbagecollector
+start_control_plane statefulset,deployment,replicaset,serviceaccount,disruption,garbagecollector
 for level in baseline restricted; do
     kubectl create namespace $level
     kubectl label namespace $level pod-security.kubernetes.io/enforce=$level
@@ -66,8 +31,8 @@ echo "installing under both Pod Security levels"
 deploy baseline || fail "$(cat helm.log)"
 eventually has_pods baseline 6
 refused workers.slotsRunAs restricted
-deploy restricted --set workers.slotsRunAs= || fail "$(cat helm.log)"
-eventually has_pods restricted 6
+deploy restricted --set workers.slotsRunAs= --set ingest.ports.readings=8080 || fail "$(cat helm.log)"
+eventually has_pods restricted 8
 
 echo "changing the workers' configuration and number"
 masters=$(of_set master .spec.template.metadata.annotations) workers=$(of_set worker .spec.template.metadata.annotations)

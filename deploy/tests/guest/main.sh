@@ -1,0 +1,13 @@
+#!/bin/bash
+# Runs the tests that vm.sh selects. They reconfigure the machine, so they run only in its guest.
+set -euo pipefail
+read -ra tests </share/tests
+export HOME=/root
+
+docker load --quiet --input /share/images.tar
+for test in "${tests[@]}"; do
+    echo "== $test"
+    cd "$(mktemp -d)"
+    bash -euo pipefail "/share/deploy/tests/guest/$test.sh"
+done
+touch /share/passed
