@@ -61,7 +61,9 @@ trap 'jobs -p | xargs -r kill; wait; rm -f disk.img' EXIT
 "$deploy/tests/image.sh" "$binary" "$cache" share/images.tar
 make_disk
 
-timeout 2h qemu-system-x86_64 -accel tcg,thread=multi -cpu Nehalem -smp 2 -m 6G -nic none -display none -no-reboot \
+# With -icount, a busy guest's clock advances by 1 ns for each instruction. On the host's clock, emulated TLS handshakes
+# and heartbeats miss their deadlines, and the masters keep losing their leader.
+timeout 2h qemu-system-x86_64 -accel tcg -icount shift=0 -cpu Nehalem -m 6G -nic none -display none -no-reboot \
     -serial file:share/console.log -pidfile qemu.pid -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* \
     -append 'root=/dev/vda rw console=ttyS0 mitigations=off panic=-1' \
     -drive file=disk.img,format=raw,if=virtio,cache=unsafe \

@@ -3,6 +3,7 @@
 source /share/deploy/tests/lib.sh || exit
 source /share/deploy/tests/guest/rows.sh
 
+docker load --quiet --input /share/images.tar
 cp -r /share/deploy .
 # The guest cannot compile Squall, so Compose builds from the finished image.
 echo 'FROM localhost/squall' >deploy/docker/Dockerfile

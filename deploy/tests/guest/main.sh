@@ -3,8 +3,9 @@
 set -euo pipefail
 read -ra tests </share/tests
 export HOME=/root
+# Fewer garbage collections make the Go programs faster.
+export GOGC=400
 
-docker load --quiet --input /share/images.tar
 for test in "${tests[@]}"; do
     echo "== $test"
     cd "$(mktemp -d)"

@@ -3,6 +3,7 @@ serviceAccount: { create: true }
 tls: { masterSecretName: master-tls, workerSecretName: worker-tls }
 
 masters:
+  resources: { requests: { cpu: 100m } }
   nodeSelector: &selector { pool: squall }
   tolerations: &tolerations [{ key: pool, value: squall }]
 
