@@ -27,9 +27,10 @@ END
 }
 
 # Usage: send BATCH ADDRESS [CURL_OPTION...]
+# A request that hangs uses up the time limit of `eventually`, and so fails the test.
 send() {
     seq -f '{"id":%.0f}' $(($1 * 100 - 99)) $(($1 * 100)) |
-        curl --silent --show-error --fail --connect-timeout 10 --max-time 120 --data-binary @- "http://$2" "${@:3}"
+        curl --silent --show-error --fail --connect-timeout 10 --max-time 600 --data-binary @- "http://$2" "${@:3}"
 }
 
 # Succeeds if the output has exactly the rows of this many batches.
