@@ -79,8 +79,13 @@ final class BoltTask extends Task implements IOutputCollector {
             String stream = source.streams().get(batch.getChar());
 
             Values values = new Values();
-            for (int left = batch.getChar(); left > 0; left--) {
-                values.add(codec.read(batch));
+            try {
+                for (int left = batch.getChar(); left > 0; left--) {
+                    values.add(codec.read(batch));
+                }
+            } catch (RuntimeException e) {
+                String value = "value " + values.size() + " from stream " + stream + " of " + source.component();
+                throw new IllegalStateException("cannot read " + value + "; register a Kryo serializer for its class", e);
             }
 
             MessageId message = id == 0 ? MessageId.makeUnanchored() : new Token(this, id);

@@ -6,11 +6,16 @@ import com.esotericsoftware.kryo.io.Input;
 import com.esotericsoftware.kryo.io.Output;
 import java.io.Serializable;
 import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import org.apache.storm.serialization.SerializationFactory;
 import org.apache.storm.task.TopologyContext;
@@ -119,6 +124,17 @@ final class Codec {
             return;
         }
 
+        if (value instanceof ByteBuffer buffer) {
+            byte[] bytes = new byte[buffer.limit()];
+            buffer.get(0, bytes);
+            scratch.writeByte('b');
+            scratch.writeInt(bytes.length);
+            scratch.writeBytes(bytes);
+            scratch.writeInt(buffer.position());
+            scratch.writeBoolean(buffer.order() == ByteOrder.BIG_ENDIAN);
+            return;
+        }
+
         int start = scratch.position();
         boolean byFields = value != null && unserializable.contains(value.getClass());
         try {
@@ -145,6 +161,10 @@ final class Codec {
 
     private Object readObject(Input in) {
         byte way = in.readByte();
+        if (way == 'b') {
+            ByteBuffer buffer = ByteBuffer.wrap(in.readBytes(in.readInt())).position(in.readInt());
+            return buffer.order(in.readBoolean() ? ByteOrder.BIG_ENDIAN : ByteOrder.LITTLE_ENDIAN);
+        }
         if (way != 't') {
             return (way == 'f' ? fieldKryo() : stormKryo()).readClassAndObject(in);
         }
@@ -167,6 +187,19 @@ final class Codec {
         return stormKryo;
     }
 
+    /** Creates an object to fill. A view, such as a map's keys, cannot be filled, and becomes a plain collection. */
+    @SuppressWarnings("unchecked")
+    private static <T> T withoutConstructor(Class<T> type) {
+        if (Map.class.isAssignableFrom(type)) {
+            return (T) new LinkedHashMap<>();
+        } else if (Set.class.isAssignableFrom(type)) {
+            return (T) new LinkedHashSet<>();
+        } else if (Collection.class.isAssignableFrom(type)) {
+            return (T) new ArrayList<>();
+        }
+        return type.cast(ObjenesisHelper.newInstance(type));
+    }
+
     /** Returns a Kryo that copies an object's fields, and needs no constructor. */
     private Kryo fieldKryo() {
         if (fieldKryo == null) {
@@ -176,7 +209,7 @@ final class Codec {
                     try {
                         return super.newInstance(type);
                     } catch (KryoException e) {
-                        return type.cast(ObjenesisHelper.newInstance(type));
+                        return withoutConstructor(type);
                     }
                 }
             };

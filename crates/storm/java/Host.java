@@ -12,6 +12,9 @@ import org.slf4j.LoggerFactory;
 
 /** The JVM of a slot. It opens tasks, passes frames to them, and sends heartbeats. */
 public final class Host {
+    /** Is freed to report that the heap is full. */
+    private static byte[] reserve = new byte[4 << 20];
+
     private Host() {}
 
     /** Takes the job's file, the topology's jar and the number that Storm's API reports as the worker's port. */
@@ -19,6 +22,7 @@ public final class Host {
         System.setIn(InputStream.nullInputStream());
         Thread.currentThread().setName("squall-host");
         Thread.setDefaultUncaughtExceptionHandler(Host::crash);
+        Runtime.getRuntime().addShutdownHook(new Thread(Host::limitShutdown));
 
         Link link = new Link();
         Map<Integer, Task> tasks = new ConcurrentHashMap<>();
@@ -42,7 +46,6 @@ public final class Host {
                 Outbox outbox = new Outbox(link, frame.channel());
                 task = job.isSpout(place.component()) ? new SpoutTask(worker, place, outbox) : new BoltTask(worker, place, outbox);
                 tasks.put(frame.channel(), task);
-                task.start();
             } else if (task != null) {
                 task.accept(frame);
             }
@@ -50,8 +53,18 @@ public final class Host {
         System.exit(0);
     }
 
+    /** Heartbeats continue after `System.exit`, so the slot would not notice a shutdown hook that blocks. */
+    private static void limitShutdown() {
+        new Thread(() -> {
+            Utils.sleep(3_000);
+            System.err.println("the shutdown hooks did not finish within 3 s");
+            Runtime.getRuntime().halt(1);
+        }).start();
+    }
+
     /** Ends the process, as a Storm worker does. The slot reports the last line as the cause. */
     private static synchronized void crash(Thread thread, Throwable error) {
+        reserve = null;
         try {
             LoggerFactory.getLogger(Host.class).error("uncaught exception", error);
             System.err.println(thread.getName() + " threw " + Errors.summary(error));

@@ -19,6 +19,7 @@ final class Link {
     static final int HEADER = 9;
 
     static final byte OPEN = 'O';
+    static final byte START = 'G';
     static final byte DATA = 'D';
     static final byte CLOSE = 'C';
     static final byte CREDIT = 'W';

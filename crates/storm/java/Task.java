@@ -35,7 +35,7 @@ abstract class Task implements IErrorReporter {
     /** Incremented before and after each call of the component, so it is odd during a call. */
     private final AtomicLong calls = new AtomicLong();
     private final int stuckSeconds;
-    private Thread thread;
+    private final Thread thread;
     private volatile boolean isClosing;
     private volatile boolean isClosed;
     private volatile long errorSecond;
@@ -52,6 +52,8 @@ abstract class Task implements IErrorReporter {
         conf = worker.job.conf(place.component());
         context = worker.context(place.task());
         stuckSeconds = worker.job.messageTimeout();
+        thread = new Thread(this::run, place.component() + "[" + place.task() + "]");
+        worker.add(place.task());
     }
 
     abstract void open(Object component);
@@ -63,23 +65,20 @@ abstract class Task implements IErrorReporter {
 
     abstract void close();
 
-    final void start() {
-        worker.localTasks.add(place.task());
-        thread = new Thread(this::run, place.component() + "[" + place.task() + "]");
-        thread.start();
-    }
-
     final void accept(Link.Frame frame) {
-        if (frame.kind() == Link.CREDIT) {
-            outbox.grant();
-            return;
+        switch (frame.kind()) {
+            case Link.START -> thread.start();
+            case Link.CREDIT -> outbox.grant();
+            case Link.CLOSE -> {
+                isClosing = true;
+                outbox.release();
+                inbox.add(frame);
+                if (!thread.isAlive()) {
+                    finish();
+                }
+            }
+            default -> inbox.add(frame);
         }
-
-        if (frame.kind() == Link.CLOSE) {
-            isClosing = true;
-            outbox.release();
-        }
-        inbox.add(frame);
     }
 
     private void run() {
@@ -91,7 +90,7 @@ abstract class Task implements IErrorReporter {
         countCall();
         open(worker.job.instantiate(place.component()));
         countCall();
-        outbox.signal(Link.OPEN, "");
+        outbox.signal(Link.START, "");
 
         serve();
 
@@ -132,6 +131,9 @@ abstract class Task implements IErrorReporter {
         if (!isClosed) {
             isClosed = true;
             worker.remove(place.task());
+            if (thread.isAlive()) {
+                worker.removeMetrics(place.task());
+            }
             outbox.signal(Link.CLOSE, "");
         }
     }

@@ -34,9 +34,11 @@ final class Worker {
     record Place(int task, String component, List<String> streams) {}
 
     final Job job;
-    /** The tasks that run in this process now. */
+    /** The tasks that run in this process now, in ascending order. */
     final List<Integer> localTasks = new CopyOnWriteArrayList<>();
 
+    /** During a rebalance, a task can have a second instance that waits to start. */
+    private final Map<Integer, Integer> instances = new HashMap<>();
     private final Path resources;
     private final Path pids;
     private final int port;
@@ -88,12 +90,24 @@ final class Worker {
                 new HashMap<>(), new HashMap<>(), new AtomicBoolean(), metrics);
     }
 
-    /** Forgets a task that has closed. After a rebalance, its next instance may register the same gauges here. */
-    void remove(int task) {
-        localTasks.remove(Integer.valueOf(task));
+    synchronized void add(int task) {
+        if (instances.merge(task, 1, Integer::sum) == 1) {
+            localTasks.add(-1 - Collections.binarySearch(localTasks, task), task);
+        }
+    }
 
-        List<Object> gauges = List.copyOf(metrics.getTaskGauges(task).values());
-        metrics.getRegistry().removeMatching((name, metric) -> gauges.contains(metric));
+    synchronized void remove(int task) {
+        if (instances.merge(task, -1, Integer::sum) == 0) {
+            localTasks.remove(Integer.valueOf(task));
+        }
+    }
+
+    /** Lets a task's next instance register the same metrics. */
+    void removeMetrics(int task) {
+        List<Map<String, ?>> kinds = List.of(
+                metrics.getTaskGauges(task), metrics.getTaskCounters(task), metrics.getTaskMeters(task),
+                metrics.getTaskTimers(task), metrics.getTaskHistograms(task));
+        metrics.getRegistry().removeMatching((name, metric) -> kinds.stream().anyMatch(it -> it.containsValue(metric)));
     }
 
     /** Unpacks the scripts of shell components, and starts the metrics reporters and the worker hooks. */

@@ -4,10 +4,11 @@
 //! no tuple on its way to Java. Output from ticks and other threads wakes the lane.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use squall::{Bolt, BoltContext, Collector, Declarer, HealthReporter, Result, StreamHandle, TaskId, Token, Tuple};
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Token, Tuple};
 
 use crate::jvm::{Channel, Jvm};
 use crate::layout::Layout;
@@ -32,7 +33,7 @@ pub(crate) struct Definition {
 
 pub(crate) struct JavaBolt {
     definition: Arc<Definition>,
-    prepared: Option<(TaskId, HealthReporter, Vec<StreamHandle>)>,
+    has_started: bool,
     task: Option<Task>,
 }
 
@@ -165,26 +166,18 @@ impl Task {
 
 impl JavaBolt {
     pub fn new(definition: Arc<Definition>) -> Self {
-        Self { definition, prepared: None, task: None }
+        Self { definition, has_started: false, task: None }
     }
 
-    /// Opens the Java bolt at the first call. `prepare` would be too early: a moving task's old instance still runs
+    /// Starts the Java bolt at the first call. `prepare` would be too early: a moving task's old instance still runs
     /// then, and may hold a port or have state to save.
     fn task(&mut self, out: &Collector<'_>) -> Result<&mut Task> {
-        if let Some(((task, health, carriers), jvm)) = self.prepared.take().zip(self.definition.jvm.as_ref()) {
-            self.task = Some(Task {
-                definition: Arc::clone(&self.definition),
-                channel: jvm.open(task, out.waker(), health),
-                carriers,
-                tokens: Tokens { young: HashMap::new(), old: HashMap::new(), rotated: Instant::now(), last_id: 0 },
-                row: Row::default(),
-                batch: Vec::new(),
-                rows: 0,
-                row_limit: 1,
-                running: None,
-            });
+        let task = self.task.as_mut().ok_or("the bolt is not prepared")?;
+        if !std::mem::replace(&mut self.has_started, true) {
+            task.channel.set_waker(&out.waker());
+            task.channel.send(kind::START, &[]);
         }
-        self.task.as_mut().ok_or_else(|| "the bolt is not prepared".into())
+        Ok(task)
     }
 }
 
@@ -194,10 +187,21 @@ impl Bolt for JavaBolt {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.definition.jvm.as_ref().ok_or("the topology has no JVM")?.await_start();
-
+        let jvm = self.definition.jvm.as_ref().ok_or("the topology has no JVM")?;
         let carriers = self.definition.layout.carriers.iter().map(|it| context.stream(&it.name));
-        self.prepared = Some((context.task(), context.health(), carriers.collect::<Result<_, _>>()?));
+
+        self.task = Some(Task {
+            definition: Arc::clone(&self.definition),
+            channel: jvm.open(context.task(), Waker::noop().clone(), context.health()),
+            carriers: carriers.collect::<Result<_, _>>()?,
+            tokens: Tokens { young: HashMap::new(), old: HashMap::new(), rotated: Instant::now(), last_id: 0 },
+            row: Row::default(),
+            batch: Vec::new(),
+            rows: 0,
+            row_limit: 1,
+            running: None,
+        });
+        jvm.await_start();
         Ok(())
     }
 

@@ -81,8 +81,9 @@ impl StormError {
             Self::NoStorm(_) => INSTALL_STORM,
             Self::NotAJar { .. } => "pass the path of a jar file; separate the files of --jars with commas",
             Self::Unsupported { next_step, .. } => next_step,
-            Self::Main(_) => "fix the cause above; --jars adds missing libraries",
-            Self::Jvm(_) => "fix the cause above; `-c worker.heap.memory.mb=N` sets the heap",
+            Self::Main(cause) | Self::Jvm(cause) if cause.contains("ClassNotFound") => "pass its library with --jars",
+            Self::Jvm(cause) if cause.contains("OutOfMemory") => "raise the heap with `-c worker.heap.memory.mb=N`",
+            Self::Main(_) | Self::Jvm(_) => "fix the cause above, and run the jar again",
             Self::Files(_) => "free space in the temporary folder, or set TMPDIR",
         }
     }

@@ -104,7 +104,7 @@ impl Jvm {
         self.shared.started.wait();
     }
 
-    /// Starts an instance of a task. `waker` is woken when it has output.
+    /// Announces an instance of a task. `waker` is woken when it has output.
     pub fn open(self: &Arc<Self>, task: TaskId, waker: Waker, health: HealthReporter) -> Channel {
         let id = ChannelId(self.next_channel.fetch_add(1, Ordering::Relaxed));
         let (sender, frames) = mpsc::sync_channel(WINDOW);
@@ -152,7 +152,7 @@ impl Shared {
                 Err(TrySendError::Full(_)) => return Err(Malformed),
                 Ok(()) | Err(TrySendError::Disconnected(_)) => waker.wake_by_ref(),
             },
-            kind::OPEN => health.end_opening(),
+            kind::START => health.end_opening(),
             kind::CLOSE => endpoints.remove(&frame.channel).into_iter().for_each(|it| it.waker.wake()),
             kind::STUCK if frame.body.is_empty() => health.clear(),
             kind::STUCK => health.problem(&String::from_utf8_lossy(&frame.body)),

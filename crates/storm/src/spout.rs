@@ -73,12 +73,6 @@ impl JavaSpout {
         }
     }
 
-    fn set_active(&mut self, is_active: bool) {
-        self.is_active = is_active;
-        self.queue(record::ACTIVATE, is_active.into());
-        self.send();
-    }
-
     fn apply(&mut self, mut records: Reader<'_>, out: &mut SpoutCollector<'_, u64>) -> Result<(), Malformed> {
         while let Some(tag) = records.tag() {
             match tag {
@@ -110,7 +104,10 @@ impl Spout for JavaSpout {
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
         let jvm = self.jvm.as_ref().ok_or("the topology has no JVM")?;
         self.carriers = self.layout.carriers.iter().map(|it| context.stream(&it.name)).collect::<Result<_, _>>()?;
-        self.channel = Some(jvm.open(context.task(), Arc::new(context.waker()).into(), context.health()));
+
+        let channel = jvm.open(context.task(), Arc::new(context.waker()).into(), context.health());
+        channel.send(kind::START, &[]);
+        self.channel = Some(channel);
         self.waker = Some(context.waker());
         Ok(())
     }
@@ -144,21 +141,27 @@ impl Spout for JavaSpout {
     }
 
     fn activate(&mut self) {
+        self.is_active = true;
         self.is_draining = false;
-        self.set_active(true);
+        self.queue(record::ACTIVATE, 1);
+        self.send();
     }
 
     fn deactivate(&mut self) {
-        self.set_active(false);
-    }
-
-    /// The tuples that the JVM has emitted ahead must still be sent.
-    fn drain(&mut self) -> bool {
-        self.set_active(false);
-        self.is_draining = true;
+        self.is_active = false;
         self.unanswered += 1;
+        self.queue(record::ACTIVATE, 0);
         self.queue(record::DONE, 0);
         self.send();
+    }
+
+    fn is_pausing(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    fn drain(&mut self) -> bool {
+        self.is_draining = true;
+        self.deactivate();
         true
     }
 

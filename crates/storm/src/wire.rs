@@ -7,8 +7,10 @@ use std::io::{self, Read};
 
 /// The kinds of frames.
 pub(crate) mod kind {
-    /// Starts the task with this ID (u16). The JVM answers in kind once the component is prepared.
+    /// Announces an instance of the task with this ID (u16).
     pub const OPEN: u8 = b'O';
+    /// Starts a task. The JVM answers in kind once the component is prepared.
+    pub const START: u8 = b'G';
     /// Tuples for a bolt, or [records](super::record).
     pub const DATA: u8 = b'D';
     /// Ends a task. The JVM answers in kind once the component is closed.

@@ -107,11 +107,6 @@ impl Submission {
         self.description = description.to_string();
     }
 
-    /// Returns `true` if the topology has a program, and can therefore run.
-    pub const fn has_program(&self) -> bool {
-        self.program.is_some()
-    }
-
     /// Returns a request header with the description and package set.
     pub fn header(&self) -> v1::SubmitHeader {
         let platform = self.program.as_ref().and_then(|program| program.platform.as_ref());

@@ -7,6 +7,8 @@ use std::time::Duration;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_types::topology::Topology;
+use squall_types::topology::settings::STORM_JAR;
 use squall_types::{codes, duration};
 use tokio::time::Instant;
 
@@ -120,9 +122,11 @@ fn not_working(name: &str, topology: &v1::Topology) -> Option<Unmet> {
         return Some(Unmet { what, next: it.next_step.clone(), achievable: false });
     }
 
-    // A program opens its spouts and bolts before its slot runs, but connectors open in the background.
+    // A program opens its spouts and bolts before its slot runs, but connectors and Java open in the background.
     let is_pipeline = topology.summary.as_ref().is_some_and(|summary| !summary.release.is_empty());
-    let opening = topology.opening.first().filter(|_| is_pipeline).map(|first| Unmet {
+    let is_jar =
+        || serde_json::from_str::<Topology>(&topology.description).is_ok_and(|it| STORM_JAR.is_set(&it.config));
+    let opening = topology.opening.first().filter(|_| is_pipeline || is_jar()).map(|first| Unmet {
         what: format!("{first} of {name} is still opening"),
         next: format!("check `squall logs {name}`"),
         achievable: true,

@@ -255,18 +255,15 @@ fn read(path: &PathBuf) -> Result<String, CliError> {
 /// Submits a pipeline or a program.
 pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let prepared = args.what.prepare(session).await?;
-    send(&prepared.submission, args.what.header(&prepared), &args.wait, session).await
+    prepared.submission.upload(session).await?;
+
+    let header = args.what.header(&prepared);
+    let answer = send(header.clone(), session).await?;
+    conclude(header, answer, &args.wait, session).await
 }
 
-/// Uploads a topology's files, submits it and prints the result.
-pub async fn send(
-    submission: &Submission,
-    mut header: v1::SubmitHeader,
-    wait: &WaitArgs,
-    session: &mut Session,
-) -> Result<ExitCode, CliError> {
-    submission.upload(session).await?;
-
+/// Submits a topology whose files are uploaded.
+pub async fn send(mut header: v1::SubmitHeader, session: &mut Session) -> Result<v1::SubmitResponse, CliError> {
     // The request id is created after the upload, which may take longer than the two minutes for which an id is valid.
     header.mutation = Client::mutation()?;
     let call = |link| {
@@ -275,7 +272,16 @@ pub async fn send(
     };
     let answer = session.client.change(call).await?;
     views::warn(&answer.warnings);
+    Ok(answer)
+}
 
+/// Waits for a submission if `wait` asks for that, and prints its result.
+pub async fn conclude(
+    header: v1::SubmitHeader,
+    answer: v1::SubmitResponse,
+    wait: &WaitArgs,
+    session: &mut Session,
+) -> Result<ExitCode, CliError> {
     let options = header.options.unwrap_or_default();
     let state = match (options.inactive, options.update) {
         (true, _) => Some(v1::TopologyState::Inactive),
@@ -289,7 +295,7 @@ pub async fn send(
         wait::placed(session, wait, &answer.name, state).await?;
     }
     wait::working(session, wait, &answer.name, 0).await?;
-    session.show(&Submitted { how: "submitted", waited: wait.wait, has_program: submission.has_program(), answer })
+    session.show(&Submitted { how: "submitted", waited: wait.wait, has_program: !header.package.is_empty(), answer })
 }
 
 /// A plan and, for a pipeline, the guarantee of each sink.

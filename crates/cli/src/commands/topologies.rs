@@ -66,7 +66,7 @@ pub struct KillArgs {
 }
 
 /// Parses a duration, or a plain number of seconds as in Storm's `kill -w`.
-fn seconds(text: &str) -> Result<Duration, NotADuration> {
+pub(super) fn seconds(text: &str) -> Result<Duration, NotADuration> {
     text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))
 }
 

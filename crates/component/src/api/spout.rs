@@ -72,6 +72,13 @@ pub trait Spout: Send + 'static {
     /// Called when the topology pauses. `next` is not called again until `activate`.
     fn deactivate(&mut self) {}
 
+    /// Returns `true` while a deactivated spout still has rows that it has read ahead. They count as pending, and `next`
+    /// is called for them.
+    #[doc(hidden)]
+    fn is_pausing(&self) -> bool {
+        false
+    }
+
     /// Called before the topology stops or this task migrates. The spout must stop emitting new rows while in-flight
     /// rows finish.
     ///

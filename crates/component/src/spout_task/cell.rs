@@ -77,6 +77,10 @@ pub trait SpoutCell: Send {
     fn leave(&mut self);
     /// Returns `true` after [`leave`](Self::leave).
     fn leaves(&self) -> bool;
+    /// Returns `true` while a deactivated spout still has rows that it has read ahead.
+    fn is_pausing(&self) -> bool {
+        false
+    }
     /// Undoes [`leave`](Self::leave). A spout that was closed is replaced by a new instance.
     fn resume(&mut self, active: bool);
     /// Returns `true` if no root is pending and a leaving spout has nothing left to replay.

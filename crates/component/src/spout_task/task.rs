@@ -362,6 +362,10 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         self.leaves
     }
 
+    fn is_pausing(&self) -> bool {
+        self.opened && self.spout.is_pausing()
+    }
+
     fn resume(&mut self, active: bool) {
         self.leaves = false;
         self.due = if self.drains { Due::Never } else { Due::Now };
@@ -510,7 +514,8 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         task.timed_out += std::mem::take(&mut self.run.timed_out);
         task.lost += std::mem::take(&mut self.run.lost) + std::mem::take(&mut self.run.lost_elsewhere);
         // Outstanding replays count as pending, so that the topology waits for them.
-        task.pending = pending.max(u64::from((self.drains || self.leaves) && self.due != Due::Never));
+        task.pending =
+            pending.max(u64::from((self.drains || self.leaves || self.is_pausing()) && self.due != Due::Never));
     }
 
     fn record(&mut self) {

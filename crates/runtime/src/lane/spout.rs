@@ -126,7 +126,7 @@ impl SpoutHead {
 
     /// Returns `true` if a spout may be called. A leaving spout replays failed rows even in a paused topology.
     fn may_emit(&self, cell: &dyn SpoutCell, control: &Control) -> bool {
-        let running = self.active || self.draining || cell.leaves();
+        let running = self.active || self.draining || cell.leaves() || cell.is_pausing();
         let running = running && control.participant.as_ref().is_none_or(Participant::lets_sources_run);
         let running = running || self.awaits_commit;
         running && self.state != SpoutState::Closed && !control.holds_spouts() && cell.has_room()

@@ -87,6 +87,26 @@ fn a_task_closes_before_its_next_instance_opens() {
     assert!(cluster.json(&["autoscale", "faults", "reader=1..2"]).unwrap_err().contains("cannot scale automatically"));
 }
 
+#[test]
+fn an_update_and_a_kill_fail_no_tuple() {
+    let project = Project::new();
+    let cluster = Whole::start(1, 1);
+    let main = ["--update", "--wait", "-c", &format!("out={}", project.out()), "-c", QUICK_JVM, "test.jar", "Steady"];
+
+    let (code, output) = project.run(cluster.verb(&["jar"]).args(main).args(["broken", "-c", "unprepared=1"]));
+    assert!(code == 4 && output.contains("cannot prepare"), "{code}: {output}");
+
+    for version in ["first", "second"] {
+        project.succeed(cluster.verb(&["jar"]).args(main).arg(version));
+        wait_for(version, || project.lines().into_iter().find(|line| line.ends_with(version)).ok_or("no batch"));
+    }
+
+    let jvm = jvms_of(cluster.slots("steady").unwrap().first().unwrap().pid)[0];
+    cluster.json(&["kill", "steady", "--wait"]).unwrap();
+    await_exit(jvm);
+    assert!(project.lines().iter().all(|line| !line.contains("failed")), "{:?}", project.lines());
+}
+
 /// Waits until the counts cover every word of the first `lines` lines.
 fn await_counts(kafka: &Kafka, lines: usize) {
     wait_for("a count for every word", || {

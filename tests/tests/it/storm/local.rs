@@ -106,6 +106,12 @@ fn an_exception_ends_the_run_with_its_stack_trace() {
 
     let named = ["cannot emit on stream default: cannot serialize java.lang.Thread"];
     project.fail(&mut project.local(&["test.jar", "Faults", "unserializable"]), &named);
+
+    project.fail(
+        &mut project.local(&["test.jar", "Faults", "leak", "-c", "worker.heap.memory.mb=48"]),
+        &["raise the heap"],
+    );
+    project.fail(&mut project.local(&["test.jar", "Faults", "exit"]), &["the shutdown hooks did not finish"]);
 }
 
 #[test]

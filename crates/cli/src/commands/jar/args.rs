@@ -32,6 +32,9 @@ pub struct JarArgs {
     /// Replace the existing topology of the same name
     #[arg(long)]
     pub(super) update: bool,
+    /// With --update: maximum time for the old version's tuples to finish [default: the message timeout]
+    #[arg(short = 'w', value_name = "DURATION", value_parser = crate::commands::topologies::seconds, requires = "update")]
+    pub(super) drain: Option<Duration>,
     /// The squall binary that runs on the workers [default: this binary]
     #[arg(long, value_name = "BINARY")]
     pub(super) runtime: Option<PathBuf>,

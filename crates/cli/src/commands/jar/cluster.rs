@@ -10,6 +10,7 @@ use squall_storm::{Jar, Job, MainClass, Progress, Request, StormError, Summary};
 use squall_types::cluster::JAVA_TAG;
 
 use super::args::JarArgs;
+use super::update;
 use crate::client::package::Package;
 use crate::client::submission::{Submission, require_level};
 use crate::client::{Client, Session, now};
@@ -80,7 +81,16 @@ async fn submit(job: &Job, jar: &Jar, args: &JarArgs, session: &mut Session) -> 
         ..Default::default()
     };
     let header = v1::SubmitHeader { options: Some(options), ..submission.header() };
-    submit::send(&submission, header, &args.wait, session).await.map(drop)
+    submission.upload(session).await?;
+
+    let topology = program.topology().topology();
+    let is_active = |it: &v1::TopologySummary| *it.name == *topology.name && it.state() == v1::TopologyState::Active;
+    let answer = if args.update && session.topologies().await?.iter().any(is_active) {
+        update::replace(&topology.name, header.clone(), args.drain.unwrap_or(topology.message_timeout), session).await?
+    } else {
+        submit::send(header.clone(), session).await?
+    };
+    submit::conclude(header, answer, &args.wait, session).await.map(drop)
 }
 
 async fn kill(name: String, wait_seconds: Option<u32>, session: &mut Session) -> Result<(), CliError> {

@@ -3,6 +3,7 @@
 mod args;
 mod cluster;
 mod local;
+mod update;
 
 use std::process::ExitCode;
 
@@ -18,6 +19,12 @@ use crate::shutdown::Stop;
 pub fn run(mut args: JarArgs, settings: Settings) -> Result<ExitCode, CliError> {
     args.take_trailing_options()?;
     let [jar, class, arguments @ ..] = &args.command[..] else { unreachable!("clap requires two values") };
+
+    for option in arguments.iter().filter(|it| ["--update", "--wait"].contains(&it.as_str())) {
+        super::views::warn(&[format!(
+            "{option} goes to the main class; if it is meant for Squall, put it before the jar"
+        )]);
+    }
 
     on_runtime(async {
         // Handling the signals lets the temporary files be deleted.

@@ -1,7 +1,9 @@
 import java.math.BigDecimal;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -97,7 +99,8 @@ public final class Conformance {
             for (Object value : Arrays.asList(
                     null, true, (byte) -1, (short) 2, 3, Long.MIN_VALUE, 0.1f, -0.0, Double.NaN, 'c', "", "é😀\0", "\ud83d",
                     new byte[] {0, -1}, new int[] {1}, new BigDecimal("1.50"), TimeUnit.DAYS, List.of(1, 2L), Map.of("a", 1),
-                    new Point(7), Arrays.asList(new Point(8)))) {
+                    new Point(7), Arrays.asList(new Point(8)), ByteBuffer.wrap(new byte[3]).position(1),
+                    new Values(new Values(1, 2).subList(0, 1), new HashMap<>(Map.of("k", 1)).keySet()))) {
                 bolt.out.emit(it, new Values(new Object[] {value}));
                 bolt.out.emit("other/stream", it, new Values("again", value));
             }

@@ -1,3 +1,5 @@
+import java.util.LinkedList;
+import java.util.List;
 import java.util.Map;
 import org.apache.storm.Config;
 import org.apache.storm.StormSubmitter;
@@ -8,6 +10,8 @@ import org.apache.storm.utils.Utils;
 
 /** A topology whose bolt misbehaves in the way that the first argument names. */
 public final class Faults {
+    private static final List<byte[]> LEAKED = new LinkedList<>();
+
     private Faults() {}
 
     public static void main(String[] args) throws Exception {
@@ -25,6 +29,15 @@ public final class Faults {
             case "throw" -> throw new IllegalStateException("no such customer");
             case "unserializable" -> bolt.out.emit(new Values(Thread.currentThread()));
             case "forget" -> bolt.record(System.getProperty("greeting"));
+            case "leak" -> {
+                while (true) {
+                    LEAKED.add(new byte[100]);
+                }
+            }
+            case "exit" -> {
+                Runtime.getRuntime().addShutdownHook(new Thread(() -> Utils.sleep(Long.MAX_VALUE)));
+                System.exit(0);
+            }
             case "hang" -> {
                 bolt.out.reportError(new IllegalStateException("the database is slow"));
                 Utils.sleep(Long.MAX_VALUE);

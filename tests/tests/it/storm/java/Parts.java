@@ -18,6 +18,7 @@ import org.apache.storm.topology.base.BaseRichSpout;
 import org.apache.storm.tuple.Fields;
 import org.apache.storm.tuple.Tuple;
 import org.apache.storm.tuple.Values;
+import org.apache.storm.utils.Utils;
 
 /** The components that the test topologies share. */
 public final class Parts {
@@ -42,6 +43,7 @@ public final class Parts {
         private transient TopologyContext context;
         private transient SpoutOutputCollector out;
         private int maxPending;
+        private int pause;
         private int acked;
 
         public Numbers(int limit) {
@@ -53,6 +55,7 @@ public final class Parts {
             this.context = context;
             this.out = out;
             maxPending = conf.get("topology.max.spout.pending") instanceof Number max ? max.intValue() : limit;
+            pause = conf.get("pause") instanceof Number millis ? millis.intValue() : 0;
 
             waiting = new ArrayDeque<>();
             for (int n = 0; n < limit; n++) {
@@ -62,6 +65,7 @@ public final class Parts {
 
         @Override
         public void nextTuple() {
+            Utils.sleep(pause);
             Integer n = waiting.poll();
             if (n != null) {
                 out.emit(new Values(n), n);
@@ -127,6 +131,14 @@ public final class Parts {
             held = new ArrayList<>();
 
             context.registerGauge("calls", () -> calls);
+            context.registerCounter("counter");
+            context.registerMeter("meter");
+            context.registerTimer("timer");
+            context.registerHistogram("histogram");
+            if (conf.containsKey("unprepared")) {
+                Utils.sleep(1_000);
+                throw new IllegalStateException("cannot prepare");
+            }
             recordLifecycle("prepare");
         }
 
