@@ -1,6 +1,7 @@
 package squall.storm;
 
 import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
@@ -14,6 +15,7 @@ import org.slf4j.LoggerFactory;
 public final class Host {
     /** Is freed to report that the heap is full. */
     private static byte[] reserve = new byte[4 << 20];
+    private static final byte[] HEAP_IS_FULL = "java.lang.OutOfMemoryError\n".getBytes(StandardCharsets.UTF_8);
 
     private Host() {}
 
@@ -23,6 +25,9 @@ public final class Host {
         Thread.currentThread().setName("squall-host");
         Thread.setDefaultUncaughtExceptionHandler(Host::crash);
         Runtime.getRuntime().addShutdownHook(new Thread(Host::limitShutdown));
+
+        // Linking this call needs memory, which `crash` may not have.
+        System.err.write(HEAP_IS_FULL, 0, 0);
 
         Link link = new Link();
         Map<Integer, Task> tasks = new ConcurrentHashMap<>();
@@ -68,6 +73,9 @@ public final class Host {
         try {
             LoggerFactory.getLogger(Host.class).error("uncaught exception", error);
             System.err.println(thread.getName() + " threw " + Errors.summary(error));
+        } catch (Throwable e) {
+            // Another thread has used up the reserve. This call allocates nothing.
+            System.err.write(HEAP_IS_FULL, 0, HEAP_IS_FULL.length);
         } finally {
             Runtime.getRuntime().halt(1);
         }

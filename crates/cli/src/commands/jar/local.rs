@@ -46,7 +46,9 @@ pub async fn serve(
     stop: &mut Stop,
     output: Output,
 ) -> Result<ExitCode, CliError> {
-    print_logs(output, |event| *event.level() <= tracing::Level::WARN);
+    // The only errors are each task's report of a crash, which the result describes once.
+    print_logs(output, |event| *event.level() == tracing::Level::WARN);
+
     let (crashes, crashed) = mpsc::sync_channel(1);
     let mut local = Local { jar, run_for: args.run_for, runs: BTreeMap::new(), has_submitted: false, crashes };
     let mut main = Some(main);
