@@ -1,6 +1,6 @@
 name: Release
 
-# A tag such as v0.3.0 drafts a release with the tarballs and wheels, and pushes the images. A manual run only builds them.
+# A tag such as v0.3.0 drafts a release with the tarballs and wheels. A manual run only builds them.
 on:
   push:
     tags: ["v*"]
@@ -59,62 +59,6 @@ jobs:
             target/tarball/*.tar.gz
             target/tarball/*.whl
           if-no-files-found: error
-
-  image:
-    needs: tarball
-    strategy:
-      matrix:
-        include:
-          - { arch: x86_64, runner: ubuntu-24.04 }
-          - { arch: aarch64, runner: ubuntu-24.04-arm }
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 30
-    permissions:
-      contents: read
-      packages: write
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: actions/download-artifact@v4
-        with:
-          name: tarball-${{ matrix.arch }}
-      - name: Build each variant around the released binary
-        run: |
-          mkdir --parents "$RUNNER_TEMP/build/src/target/dist"
-          tar --extract --strip-components=1 --directory "$RUNNER_TEMP/build/src/target/dist" --file ./*.tar.gz
-          for target in runtime python java; do
-            docker build --file deploy/docker/Dockerfile --build-context build="$RUNNER_TEMP/build" --target "$target" --tag "squall:$target" .
-            docker run --rm "squall:$target" --version
-          done
-      - name: Push the images for this architecture
-        if: github.ref_type == 'tag'
-        run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          for variant in "" python java; do
-            tag=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}${variant:+-$variant}-${{ matrix.arch }}
-            docker tag "squall:${variant:-runtime}" "$tag"
-            docker push "$tag"
-          done
-        env:
-          GH_TOKEN: ${{ github.token }}
-
-  image-tags:
-    if: github.ref_type == 'tag'
-    needs: image
-    runs-on: ubuntu-24.04
-    permissions:
-      packages: write
-    steps:
-      - name: Give both architectures one tag
-        run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          for suffix in "" -python -java; do
-            tag=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}$suffix
-            docker buildx imagetools create --tag "$tag" "$tag-x86_64" "$tag-aarch64"
-          done
-        env:
-          GH_TOKEN: ${{ github.token }}
 
   draft:
     if: github.ref_type == 'tag'

@@ -81,7 +81,7 @@ pub(crate) fn prepare(state: &State, submit: &mut Submit, options: UpgradeOption
 pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: bool, options: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
     // A Java bolt on standby would keep its ports, and write stale results on its ticks.
-    let in_place = options.in_place || state.topology(name).is_some_and(|it| super::storm_jar::runs(it));
+    let in_place = options.in_place || state.topology(name).is_some_and(super::storm_jar::runs);
 
     options.update && !in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
