@@ -72,6 +72,8 @@ impl LogReader {
         let mut readers = JoinSet::new();
         // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
         // twice.
+        self.await_workers().await?;
+
         let (mut open, mut positions) = (BTreeSet::new(), positions(&self.request));
         let mut left = self.slots_with_logs().await?;
         loop {
@@ -114,6 +116,19 @@ impl LogReader {
                 }
             }
         }
+    }
+
+    /// Waits briefly for the slots' workers, which reconnect after an election.
+    async fn await_workers(&self) -> Answer<()> {
+        const POLLS: u32 = 10;
+
+        for _ in 0..POLLS {
+            if self.request.follow || self.slots().await?.values().all(|worker| worker.ticket.is_some()) {
+                break;
+            }
+            tokio::time::sleep(2 * CHECK_INTERVAL / POLLS).await;
+        }
+        Ok(())
     }
 
     /// Returns all slots that still have logs of the topology, such as those of a version that was rolled back.
