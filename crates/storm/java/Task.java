@@ -30,7 +30,7 @@ abstract class Task implements IErrorReporter {
     final TopologyContext context;
     Emitter emitter;
 
-    /** The slot bounds this queue: it sends a bolt one batch at a time, and a spout only answers. */
+    /** The slot bounds this queue: it sends a bolt two batches at a time, and a spout only answers. */
     private final BlockingQueue<Link.Frame> inbox = new LinkedBlockingQueue<>();
     /** Incremented before and after each call of the component, so it is odd during a call. */
     private final AtomicLong calls = new AtomicLong();

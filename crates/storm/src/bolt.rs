@@ -1,8 +1,9 @@
 //! The bolt that stands for a Java bolt.
 //!
-//! It sends one batch at a time and waits for the result, so the JVM's time counts as the bolt's, and a drained lane has
-//! no tuple on its way to Java. Output from ticks and other threads wakes the lane.
+//! It fills one batch while the JVM executes another, and `flush` waits for both. The JVM's time thus counts as the bolt's,
+//! and a drained lane has no tuple on its way to Java. Output from ticks and other threads wakes the lane.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use crate::layout::Layout;
 use crate::row::{self, Row};
 use crate::wire::{Malformed, Reader, kind, record};
 
+const MAX_BATCHES: usize = 2;
 const MAX_BATCH_ROWS: usize = 1_024;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The time that a batch should take. The acks of a slower one are passed on at this interval.
@@ -46,8 +48,8 @@ struct Task {
     batch: Vec<u8>,
     rows: usize,
     row_limit: usize,
-    /// The start and the rows of the batch that the JVM is executing.
-    running: Option<(Instant, usize)>,
+    /// The start and the rows of each batch that the JVM has not finished.
+    running: VecDeque<(Instant, usize)>,
 }
 
 /// The tuples that Java has neither acked nor failed. Some bolts never do, so old ones expire in two generations.
@@ -99,17 +101,17 @@ fn next_row_limit(limit: usize, rows: usize, time: Duration) -> usize {
 }
 
 impl Task {
-    /// Sends the batch, and applies the JVM's output until it has finished. Returns earlier if output has to be passed
-    /// on; the lane is then woken to continue.
-    fn exchange(&mut self, out: &mut Collector<'_>) {
+    /// Sends the batch, and applies the JVM's output until at most `unfinished` batches remain. Returns earlier if output
+    /// has to be passed on; the lane is then woken to continue.
+    fn exchange(&mut self, unfinished: usize, out: &mut Collector<'_>) {
         let began = Instant::now();
         self.tokens.expire(began, 2 * self.definition.message_timeout);
         let mut bytes = 0;
         let mut has_settled = false;
 
         loop {
-            if self.running.is_none() && self.rows > 0 {
-                self.running = Some((Instant::now(), self.rows));
+            if self.running.len() < MAX_BATCHES && self.rows > 0 {
+                self.running.push_back((Instant::now(), self.rows));
                 self.send();
             }
 
@@ -119,14 +121,15 @@ impl Task {
                 return out.waker().wake();
             }
 
-            match self.channel.receive(if self.running.is_some() { BATCH_TIME } else { Duration::ZERO }) {
+            let must_wait = self.running.len() > unfinished;
+            match self.channel.receive(if must_wait { BATCH_TIME } else { Duration::ZERO }) {
                 Some(frame) => {
                     bytes += frame.len();
                     // An error would discard the output of tuples that are already acked.
                     let Ok(settled) = self.apply(Reader(&frame), out) else { return self.channel.abort() };
                     has_settled |= settled;
                 }
-                None if self.running.is_none() || self.channel.is_closed() => return,
+                None if !must_wait || self.channel.is_closed() => return,
                 None => {}
             }
         }
@@ -154,7 +157,7 @@ impl Task {
                     has_settled = true;
                 }
                 record::DONE => {
-                    let (began, rows) = self.running.take().ok_or(Malformed)?;
+                    let (began, rows) = self.running.pop_front().ok_or(Malformed)?;
                     self.row_limit = next_row_limit(self.row_limit, rows, began.elapsed());
                 }
                 _ => return Err(Malformed),
@@ -199,7 +202,7 @@ impl Bolt for JavaBolt {
             batch: Vec::new(),
             rows: 0,
             row_limit: 1,
-            running: None,
+            running: VecDeque::new(),
         });
         jvm.await_start();
         Ok(())
@@ -214,14 +217,14 @@ impl Bolt for JavaBolt {
         row::encode(tuple.values(), &task.definition.senders[sender.index() - 1], &mut task.batch);
         task.rows += 1;
 
-        if task.rows >= task.row_limit || task.batch.len() >= MAX_BATCH_BYTES || task.running.is_some() {
-            task.exchange(out);
+        if task.rows >= task.row_limit || task.batch.len() >= MAX_BATCH_BYTES || task.running.len() == MAX_BATCHES {
+            task.exchange(MAX_BATCHES - 1, out);
         }
         Ok(())
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        self.task(out)?.exchange(out);
+        self.task(out)?.exchange(0, out);
         Ok(())
     }
 
