@@ -14,7 +14,9 @@ from storm import clusters
 
 STORMS = {"storm": {}, "storm-batched": {"topology.producer.batch.size": 100, "topology.transfer.batch.size": 100}}
 RECOVERY_RATE = 24_000
-RECOVERY_WINDOW = 3
+STEADY_SECONDS = 3
+# Nimbus does not time out a task that is younger than `nimbus.task.launch.secs`.
+STORM_LAUNCH_SECONDS = 120
 # The workers and the offered words per second of each job.
 JOBS = {"one": (1, 0), "three": (3, 0), "recovery": (3, RECOVERY_RATE)}
 WARM_UP_SECONDS = 30
@@ -26,30 +28,32 @@ def reports(file: Path) -> list[list[int]]:
     return [[int(field) for field in line.split()] for line in file.read_text().split("\n")[:-1]]
 
 
-def rate(file: Path, seconds: float) -> float:
-    """Returns the acked words per second over the last `seconds`."""
-    since = (time.time() - seconds) * 1000
-    return sum(words for millis, words, _ in reports(file) if millis > since) / seconds
+def acked(file: Path, seconds: int) -> list[int]:
+    """Returns the acked words in each of the last `seconds`."""
+    lines = reports(file)
+    now = time.time() * 1000
+    return [sum(words for millis, words, _ in lines if (now - millis) // 1000 == age) for age in range(seconds)]
 
 
 def await_offered_rate(file: Path) -> None:
     def is_reached() -> bool:
         time.sleep(0.2)
-        return rate(file, RECOVERY_WINDOW) >= 0.9 * RECOVERY_RATE
+        # A mean would let the burst after an outage make up for seconds without output.
+        return min(acked(file, STEADY_SECONDS)) >= 0.8 * RECOVERY_RATE
 
     wait_for(is_reached)
 
 
 def recovery(file: Path, nodes: list[int]) -> float:
-    """Kills a node that runs a spout. Returns the seconds until the first window that has the offered rate begins."""
+    """Kills a node that runs a spout. Returns the time until the end of the first second with a steady rate."""
     await_offered_rate(file)
     spout = reports(file)[-1][2]
     clusters.kill_node(next(node for node in nodes if spout in clusters.family(node)))
 
-    time.sleep(RECOVERY_WINDOW)
-    start = time.monotonic()
+    killed = time.monotonic()
+    time.sleep(STEADY_SECONDS)
     await_offered_rate(file)
-    return time.monotonic() - start
+    return time.monotonic() - killed - (STEADY_SECONDS - 1)
 
 
 def measure(options: Options, home: Path, folder: Path, job: str, engine: str) -> float:
@@ -66,10 +70,11 @@ def measure(options: Options, home: Path, folder: Path, job: str, engine: str) -
     with running as nodes:
         wait_for(lambda: len({process for *_, process in reports(file)}) == workers)
         if offered:
+            time.sleep(0 if engine == SQUALL else STORM_LAUNCH_SECONDS)
             return recovery(file, nodes)
 
         time.sleep(WARM_UP_SECONDS + MEASURED_SECONDS)
-        return rate(file, MEASURED_SECONDS) / 1e6
+        return sum(acked(file, MEASURED_SECONDS)) / MEASURED_SECONDS / 1e6
 
 
 def main() -> None:
