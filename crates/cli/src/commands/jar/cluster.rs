@@ -84,8 +84,14 @@ async fn submit(job: &Job, jar: &Jar, args: &JarArgs, session: &mut Session) -> 
     submission.upload(session).await?;
 
     let topology = program.topology().topology();
-    let is_active = |it: &v1::TopologySummary| *it.name == *topology.name && it.state() == v1::TopologyState::Active;
-    let answer = if args.update && session.topologies().await?.iter().any(is_active) {
+    let existing = session.topologies().await?.into_iter().find(|it| args.update && *it.name == *topology.name);
+    let state = existing.map(|it| it.state());
+    if state == Some(v1::TopologyState::Inactive) {
+        // An interrupted update may have paused it.
+        views::warn(&[format!("{0} is inactive, and stays so; run `squall activate {0}` to resume it", topology.name)]);
+    }
+
+    let answer = if state == Some(v1::TopologyState::Active) {
         update::replace(&topology.name, header.clone(), args.drain.unwrap_or(topology.message_timeout), session).await?
     } else {
         submit::send(header.clone(), session).await?
