@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::error::Error;
 use crate::shell::Cmd;
-use crate::tools;
 use crate::workspace::Metadata;
+use crate::{dist, tools};
 
 /// The folder of the systemd units, and the program that checks them.
 const UNITS: &str = "deploy/systemd";
@@ -49,8 +49,5 @@ pub fn containers() -> Result<(), Error> {
 
     script("admission.sh").arg(&kubernetes).run()?;
 
-    // A debug binary is too slow for an emulated machine.
-    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).run()?;
-    let binary = metadata.target_directory.join("release/squall");
-    script("vm.sh").arg(binary).arg(kubernetes).arg(tools::cache().join("vm")).run()
+    script("vm.sh").arg(dist::binary()?).arg(kubernetes).arg(tools::cache().join("vm")).run()
 }

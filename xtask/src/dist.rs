@@ -19,9 +19,14 @@ pub struct Packages {
 
 /// Builds the binary, the tarball and the wheel.
 pub fn build() -> Result<Packages, Error> {
+    package(&binary()?)
+}
+
+/// Builds the binary to release, and returns its path.
+pub fn binary() -> Result<PathBuf, Error> {
     let build = Cmd::cargo(&["build", "--profile=dist", "--locked", "--package=squall-cli", "--features=onnx"]);
     build.vendored_openssl().env("SQUALL_UI", "required").run()?;
-    package(&Metadata::read()?.target_directory.join("dist/squall"))
+    Ok(Metadata::read()?.target_directory.join("dist/squall"))
 }
 
 /// Builds the tarball and the wheel around an existing binary.
