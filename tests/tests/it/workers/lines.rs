@@ -81,6 +81,22 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     until("the end of the lines, with that of their topology", SOON, over).await;
 }
 
+#[tokio::test]
+async fn lines_of_all_slots_are_read_during_an_election() {
+    let cluster = Whole::start(3, 2);
+    let _oracle = Oracle::submit(&cluster);
+    let slots = cluster.running("oracle").await;
+
+    cluster.kill(&cluster.leader().await);
+    let output = cluster.squall(&["logs", "oracle"]);
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    for slot in slots {
+        assert!(text.lines().any(|line| line.contains(&slot.worker) && line.contains("\"stderr\"")), "{output:?}");
+    }
+}
+
 /// Returns the numbers that the follower has printed, ignoring an incomplete last line.
 fn followed(file: &Path) -> Vec<u64> {
     let text = std::fs::read_to_string(file).expect("it was made first");

@@ -69,11 +69,11 @@ struct LogReader {
 
 impl LogReader {
     async fn run(self) -> Answer<()> {
+        self.await_workers().await?;
+
         let mut readers = JoinSet::new();
         // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
         // twice.
-        self.await_workers().await?;
-
         let (mut open, mut positions) = (BTreeSet::new(), positions(&self.request));
         let mut left = self.slots_with_logs().await?;
         loop {
