@@ -222,16 +222,15 @@ impl Node {
     }
 
     /// Drains the worker: asks the leader to migrate its work and keyed state to other workers, as far as they have
-    /// capacity. Returns after at most 15 s, or as soon as no master is reachable.
+    /// capacity. Returns after at most 15 s, or once no master has been reachable for 5 s.
     pub async fn retire(&self) {
         const TIMEOUT: Duration = Duration::from_secs(15);
         self.retire.cancel();
-        let mut readiness = self.readiness();
         let moved = async {
             tokio::select! {
                 () = self.settled.cancelled() => {}
                 () = self.over() => {}
-                _ = readiness.wait_for(|it| !matches!(it, Readiness::Ready)) => {}
+                () = isolated(self.readiness()) => {}
             }
         };
         if tokio::time::timeout(TIMEOUT, moved).await.is_err() {
@@ -260,6 +259,18 @@ impl Node {
     pub async fn ended(self) -> Result<(), WorkerError> {
         let ended = self.supervisor.await;
         ended.unwrap_or_else(|error| Err(WorkerError::Part { part: "the supervisor", panicked: error.is_panic() }))
+    }
+}
+
+/// Waits until the worker has been disconnected for longer than an election or a switch to another master takes.
+async fn isolated(mut readiness: watch::Receiver<Readiness>) {
+    const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+    let is_ready = |it: &Readiness| matches!(it, Readiness::Ready);
+
+    while readiness.wait_for(|it| !is_ready(it)).await.is_ok() {
+        if !matches!(tokio::time::timeout(RECONNECT_TIMEOUT, readiness.wait_for(is_ready)).await, Ok(Ok(_))) {
+            return;
+        }
     }
 }
 

@@ -98,6 +98,21 @@ async fn a_terminated_worker_hands_over_its_state_first() {
 }
 
 #[tokio::test]
+async fn a_terminated_worker_hands_over_its_state_through_an_election() {
+    let cluster = Whole::start(3, 2);
+    let oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+    oracle.makes_progress().await;
+
+    cluster.kill(&cluster.leader().await);
+    cluster.terminate("worker-1");
+    reaches(&cluster, "worker-left", 1).await;
+
+    oracle.makes_progress().await;
+    has_kept_all(&cluster, &oracle).await;
+}
+
+#[tokio::test]
 async fn a_drained_worker_is_emptied_and_gets_work_again_on_request() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);

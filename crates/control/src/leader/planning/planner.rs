@@ -14,6 +14,7 @@ use super::split::split;
 use crate::leader::protocol::{Action, Context, Job, Proposal};
 use crate::leader::workers::Workers;
 use crate::plan::Input;
+use crate::plan::WorkerStatus;
 use crate::{Advance, Assign, Command, EventKind, State, UpgradeStep};
 
 /// The pause before the next plan, if the last one was incomplete or was not applied.
@@ -107,6 +108,7 @@ impl Planner {
     pub fn planned(&mut self, cx: Context<'_>, checked: CheckedPlan, actions: &mut Vec<Action>) {
         self.status.violations.clone_from(&checked.violations);
         self.status.stuck.clone_from(&checked.plan.stuck);
+        self.status.is_provisional = checked.request.workers.values().any(|it| it.status == WorkerStatus::Unreported);
         self.status.blocked.clear();
         if !checked.violations.is_empty() {
             return self.end(cx.now, PlanOutcome::Refused, false, actions);

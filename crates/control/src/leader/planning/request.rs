@@ -68,6 +68,8 @@ pub struct PlannerStatus {
     pub stuck: Vec<Stuck>,
     /// The topologies that wait for each other's slots.
     pub blocked: Vec<Blocked>,
+    /// Whether a worker had not reported since the election. The plan took it to be full, but it may have room.
+    pub is_provisional: bool,
 }
 
 impl PlannerStatus {
@@ -76,7 +78,7 @@ impl PlannerStatus {
         state.slots_on(worker).all(|(slot, name)| {
             let stays = self.stuck.iter().any(|it| it.topology == *name && it.slot == *slot)
                 || self.blocked.iter().any(|it| it.topology == *name);
-            stays && state.migration(name).is_none()
+            stays && !self.is_provisional && state.migration(name).is_none()
         })
     }
 }

@@ -45,6 +45,21 @@ fn a_worker_that_cannot_be_drained_is_settled() {
 }
 
 #[test]
+fn a_worker_is_not_settled_while_another_may_still_report_to_a_new_leader() {
+    let mut cluster = Cluster::running(&["w1"]);
+    cluster.join("w2", 4, &[]);
+    cluster.workers.remove(&worker("w2"));
+    cluster.history.done(Command::Drain(worker("w1")));
+
+    cluster.elect();
+    assert_eq!(cluster.status.stuck.len(), 2);
+    assert!(!cluster.status.is_settled(&cluster.history.state, &worker("w1")));
+
+    cluster.run_for(10);
+    assert!(cluster.status.is_settled(&cluster.history.state, &worker("w1")));
+}
+
+#[test]
 fn a_worker_that_leaves_with_its_executors_loses_their_state_at_once() {
     let mut cluster = Cluster::running(&["w1"]);
     cluster.join("w2", 4, &[]);

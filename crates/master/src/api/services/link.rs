@@ -304,7 +304,7 @@ fn protocol_error(cause: &str) -> Fault {
 /// Returns the error for a stream that another stream has replaced. The error makes the worker reconnect, which matters
 /// if the replacement is a stream that the worker had abandoned and that arrived late.
 fn replaced_by_another() -> Fault {
-    let cause = "a newer stream from this worker replaced this one";
+    let cause = "the leader stepped down, or a newer stream from this worker replaced this one";
     let next_step = "wait for the worker to reconnect";
     Fault::new(tonic::Code::Aborted, codes::LINK_OUT_OF_TURN, cause, next_step)
 }
