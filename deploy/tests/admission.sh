@@ -49,6 +49,22 @@ has_pods baseline 7 || fail "the pods were deleted"
 deploy baseline --set workers.storage=30Gi || fail "$(cat helm.log)"
 [ "$(of_set worker '.spec.volumeClaimTemplates[0].spec.resources.requests.storage')" = 30Gi ] || fail "not resized"
 
+echo "changing the number of masters"
+refused 'squall masters remove' baseline --set masters.replicas=1
+refused 'squall masters add' baseline --set masters.replicas=5
+deploy baseline --set masters.replicas=5,masters.confirmReplicas=5 || fail "$(cat helm.log)"
+eventually has_pods baseline 9
+refused 'squall masters remove' baseline --set masters.replicas=3
+
+echo "turning TLS on"
+refused 'kubectl delete statefulset' baseline --set tls.secretName=all
+kubectl delete statefulset t-squall-{master,worker} --namespace baseline
+deploy baseline --set tls.secretName=all || fail "$(cat helm.log)"
+refused 'kubectl delete statefulset' baseline --set tls.secretName=
+
+echo "passing a number as the image's tag"
+refused quotes baseline --set-json image.tag=20270101
+
 echo "turning the autoscaler on"
 deploy baseline --set workers.autoscaling.enabled=true || fail "$(cat helm.log)"
 kubectl --namespace baseline get horizontalpodautoscaler t-squall-worker

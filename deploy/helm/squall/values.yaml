@@ -19,6 +19,8 @@ checkCluster: true
 masters:
   # Use an odd number. The cluster tolerates the loss of any minority.
   replicas: 3
+  # To change `replicas` on a running cluster, repeat the new number here. Follow the steps in deploy/README.md.
+  confirmReplicas: null
   storage: 10Gi
   storageClass: ""
   resources:
@@ -75,6 +77,8 @@ ingest:
   serviceAnnotations: {}
   # The cluster's DNS domain. HAProxy resolves only full names.
   clusterDomain: cluster.local
+  # The time for which the cluster's DNS caches answers. A restarted worker is not ready until the proxies can find it.
+  dnsCacheSeconds: 30
   image: docker.io/library/haproxy:3.0
   replicas: 2
   resources:

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs the chart with TLS, and sends rows to its Service while a pod is deleted and an upgrade replaces all daemons.
+# Installs the chart with TLS, and sends rows to its Service while pods are deleted, frozen and upgraded.
 source /share/deploy/tests/lib.sh || exit
 source /share/deploy/tests/guest/rows.sh
 source /share/deploy/tests/guest/kubernetes.sh
@@ -15,7 +15,7 @@ save_logs() {
 create_tls_secret() {
     local files=(--from-file=certs/ca.crt)
     for pod in $(seq -f "t-squall-$1-%g" 0 $(($2 - 1))); do
-        squall certs issue "$1" --name "$pod" --host "$pod.t-squall-$1" --dir certs
+        squall certs issue "$1" --name "$pod" --host "$pod.t-squall-$1" --host 127.0.0.1 --dir certs
         files+=(--from-file="certs/$pod".{crt,key})
     done
     kubectl create secret generic "$1-tls" "${files[@]}"
@@ -31,6 +31,13 @@ deploy() {
 
 daemon_ids() {
     kubectl get pods --selector app.kubernetes.io/component!=ingest --no-headers --output custom-columns=:.metadata.uid
+}
+
+# Stops all processes in a pod's container.
+freeze() {
+    local container
+    container=$(kubectl get pod "$1" --output 'jsonpath={.status.containerStatuses[0].containerID}')
+    ctr --namespace k8s.io tasks kill --all --signal SIGSTOP "${container#*//}"
 }
 
 # The sources take turns, and each reads its token from another kind of secret.
@@ -71,6 +78,8 @@ SQUALL_CONNECT=$(seq -s, -f 't-squall-master-%g.t-squall-master:7400' 0 2)
 export SQUALL_CONNECT SQUALL_CA=certs/ca.crt SQUALL_CERT=certs/operator.crt SQUALL_KEY=certs/operator.key SQUALL_TIMEOUT=2m
 deploy >install.log
 kubectl exec t-squall-master-0 -- sh -c '! printenv SQUALL_DASHBOARD_PORT' || fail "the pod has service variables"
+start kubectl port-forward service/t-squall-master 7400
+eventually squall --connect 127.0.0.1:7400 workers
 
 step "applying a pipeline"
 write_pipeline <<'END'
@@ -109,6 +118,17 @@ kubectl delete pod "$victim"
 eventually has_left "$victim"
 await_each_source
 eventually is_green 2
+
+eventually worker_of stored
+victim=$(cat attempt.log)
+step "freezing $victim"
+freeze "$victim"
+eventually has_left "$victim"
+# The liveness probe must replace the container, which also ends a request that waits for it.
+eventually is_green 2
+await_each_source
+kubectl logs deployment/t-squall-ingest >ingest.log
+grep -q 'is DOWN.* timeout.*step [2-4]' ingest.log || fail "the proxy did not notice the frozen worker"
 
 step "upgrading the release"
 daemon_ids >before

@@ -21,6 +21,7 @@ workers:
 ingest:
   ports: { stored: 8080, mounted: 8081, variable: 8082 }
   image: localhost/haproxy:latest
+  dnsCacheSeconds: 5
   replicas: 1
   nodeSelector: *selector
   tolerations: *tolerations

@@ -146,14 +146,29 @@ fn each_ingest_port_is_forwarded_to_the_workers() {
     assert_eq!(values(manifest(&rendered, "Service", "ingest"), "port"), ["8080", "8081"]);
     let config = manifest(&rendered, "ConfigMap", "ingest");
     assert!(config.contains(".svc.example:8080 ") && config.contains(".svc.example:8081 "), "{config}");
+    assert_eq!(values(manifest(&rendered, "StatefulSet", "worker"), "initialDelaySeconds"), ["35"]);
 
     for (setting, advice) in [
         ("ingest.ports.a=80", "its own port"),
         ("ingest.ports.a=7500", "its own port"),
         ("ingest.ports.a=8080,ingest.ports.b=8080", "its own port"),
         ("ingest.ports.a_b=8080", "invalid name"),
-        ("ingest.ports={8080}", "must map names to ports"),
+        ("ingest.ports={8080}", "object"),
     ] {
         assert!(render(&[setting]).unwrap_err().contains(advice), "{setting}");
+    }
+}
+
+#[test]
+fn unknown_and_invalid_values_are_refused() {
+    for (setting, key) in [
+        ("tls.enabled=true", "enabled"),
+        ("worker.replicas=5", "worker"),
+        ("masters.replicas=0", "replicas"),
+        ("workers.storage=20", "storage"),
+        ("workers.secrets=plant-db", "secrets"),
+    ] {
+        let error = render(&[setting]).unwrap_err();
+        assert!(error.contains("schema") && error.contains(key), "{setting}: {error}");
     }
 }

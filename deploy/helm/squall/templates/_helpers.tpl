@@ -91,6 +91,28 @@ affinity:
 {{- end -}}
 {{- end -}}
 
+{{- /* Fails if the number of masters changes unconfirmed. Kubernetes would add or delete pods without telling Raft. */ -}}
+{{- define "squall.checkMasters" -}}
+{{- $old := dig "spec" "replicas" 0 .existing | int -}}
+{{- $new := int .values.replicas -}}
+{{- if and $old (ne $old $new) (ne $new (int .values.confirmReplicas)) -}}
+{{- $grow := "afterwards run `squall masters add` for each new pod" -}}
+{{- $shrink := "first run `squall masters remove` for each pod that will be deleted, or the masters can lose their quorum" -}}
+{{- fail (printf "masters.replicas would change from %d to %d: set masters.confirmReplicas=%d, and %s" $old $new $new (ternary $grow $shrink (gt $new $old))) -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Fails if TLS is turned on or off. The first pod to restart could not reach the others, and would block the rollout. */ -}}
+{{- define "squall.checkTlsChange" -}}
+{{- $had := false -}}
+{{- range dig "spec" "template" "spec" "volumes" (list) .existing -}}
+{{- $had = or $had (eq .name "tls") -}}
+{{- end -}}
+{{- if and .existing (eq $had (empty .secret)) -}}
+{{- fail (printf "TLS cannot be turned on or off one pod at a time: run `kubectl delete statefulset %s-master %s-worker --namespace %s`, which stops the cluster and keeps its data, and upgrade again" .name .name .existing.metadata.namespace) -}}
+{{- end -}}
+{{- end -}}
+
 {{- /* Converts a quantity to bytes, because Kubernetes stores 1024Mi as 1Gi. */ -}}
 {{- define "squall.bytes" -}}
 {{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}

@@ -2,6 +2,9 @@
 {{- $name := include "squall.name" . -}}
 {{- include "squall.checkTls" .Values.tls -}}
 {{- include "squall.checkPodSecurity" . -}}
+{{- if kindIs "float64" .Values.image.tag -}}
+{{- fail (printf "image.tag was read as the number %v: put it in quotes, or use --set-string" .Values.image.tag) -}}
+{{- end -}}
 {{- range $role := list "master" "worker" }}
 {{- $values := ternary $root.Values.masters $root.Values.workers (eq $role "master") }}
 {{- $grpc := ternary 7400 7500 (eq $role "master") }}
@@ -16,6 +19,10 @@
 {{- $existing = lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" $name $role) }}
 {{- end }}
 {{- include "squall.checkStorage" (dict "role" $role "values" $values "existing" $existing) }}
+{{- include "squall.checkTlsChange" (dict "name" $name "secret" $secret "existing" $existing) }}
+{{- if eq $role "master" }}
+{{- include "squall.checkMasters" (dict "values" $values "existing" $existing) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -122,9 +129,10 @@ spec:
             - { name: grpc, containerPort: {{ $grpc }} }
             - { name: http, containerPort: {{ add $grpc 1 }} }
           livenessProbe:
-            # A failed daemon exits, so this probe only checks that it accepts connections.
-            tcpSocket: { port: grpc }
+            # The kernel would still accept a TCP probe for a frozen daemon.
+            httpGet: { path: /healthz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             # A master is ready once it knows a leader, and a worker once it reaches a master. This does not block
@@ -132,6 +140,10 @@ spec:
             httpGet: { path: /readyz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }
             periodSeconds: 5
             timeoutSeconds: 3
+            {{- if and (eq $role "worker") ($root.Values.ingest).ports }}
+            # Otherwise a rollout would move sources to this pod before the proxies know its address.
+            initialDelaySeconds: {{ add $root.Values.ingest.dnsCacheSeconds 5 }}
+            {{- end }}
           resources: {{- toYaml $values.resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/squall }

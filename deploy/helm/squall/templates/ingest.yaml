@@ -6,9 +6,6 @@ API credentials in a pod that runs user code. A proxy finds that worker by conne
 {{- $values := .Values.ingest }}
 {{- $name := printf "%s-ingest" (include "squall.name" .) }}
 {{- $image := required "ingest.image is not set: upgrade with --reset-then-reuse-values instead of --reuse-values" $values.image }}
-{{- if not (kindIs "map" $values.ports) }}
-{{- fail "ingest.ports must map names to ports, as in { readings: 8080 }" }}
-{{- end }}
 {{- $ports := list }}
 {{- range $source, $port := $values.ports }}
 {{- if not (regexMatch "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$" $source) }}
