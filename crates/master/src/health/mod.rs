@@ -242,8 +242,8 @@ impl ClusterSnapshot<'_> {
         if self.raft.role == Role::Removed {
             concerns.push(self.removed_master_issue());
         } else if self.stale || self.raft.leader.is_none() {
-            let cause =
-                "the masters have no leader: changes and rescheduling are unavailable; running topologies continue";
+            let cause = "the masters have no leader: topologies keep running, but changes, rescheduling and \
+                 checkpoints on the masters wait";
             let next_step = "start the masters that are down and check their connectivity; if a majority is \
                  permanently lost, stop this master and run: squall masters recover";
             concerns.push(red("cluster".to_owned(), codes::NO_QUORUM, cause, next_step));

@@ -22,7 +22,7 @@ fn the_operators_tutorial_runs_as_written() {
     symlink(&site.binary, site.path("squall")).unwrap();
 
     let page = PAGE.replace("127.0.0.", site.host(0).strip_suffix('0').unwrap());
-    let page = page.replace("postgres://localhost/shop", &postgres.url());
+    let page = page.replace("postgres://$USER@localhost/shop", &postgres.url());
     let blocks: Vec<_> = page.split("```").skip(1).step_by(2).collect();
     let commands: Vec<_> = blocks.iter().filter_map(|block| block.strip_prefix("sh\n")).collect();
     let mark = format!("echo {END}\n");
