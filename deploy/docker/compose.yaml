@@ -24,6 +24,10 @@ x-worker: &worker
   cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
   security_opt: ["no-new-privileges:true"]
   command: ["worker", "--config", "/etc/squall/worker.toml"]
+  # Keep this 30 s above the worker's drain_timeout.
+  stop_grace_period: 150s
+  # Workers must stop first. Otherwise they would wait for a master to migrate their state.
+  depends_on: [master-1, master-2, master-3]
 
 services:
   master-1:

@@ -167,6 +167,14 @@ impl Whole {
     /// # Panics
     /// If it can't be started.
     pub fn start_again(&self, name: &str) -> Child {
+        self.restart_command(name).spawn().expect("squall can be started")
+    }
+
+    /// Waits until a daemon has exited, and returns the command that restarts it.
+    ///
+    /// # Panics
+    /// If the cluster has no such daemon.
+    pub fn restart_command(&self, name: &str) -> Command {
         let Member { role, address, data_dir, pid, .. } = self.member(name);
         // The old process holds the port and the data directory until it exits.
         ends(*pid);
@@ -179,7 +187,7 @@ impl Whole {
         }
         let log = std::fs::File::options().append(true).open(self.dir.path().join("log")).expect("it was made first");
         command.arg("--data-dir").arg(data_dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        command.spawn().expect("squall can be started")
+        command
     }
 
     /// Restarts several daemons. Dropping the result kills them.

@@ -51,13 +51,15 @@ impl Stop {
         }
     }
 
-    /// Runs `before` if the shutdown is graceful. A second request interrupts it.
-    pub(crate) async fn run_if_graceful(&mut self, before: impl Future<Output = ()>) {
-        if self.in_order {
-            tokio::select! {
-                () = before => {}
-                () = self.requested() => {}
-            }
+    /// Runs `before` if the shutdown is graceful. A second request interrupts it, which is not an error.
+    pub(crate) async fn run_if_graceful<E>(&mut self, before: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        if !self.in_order {
+            return Ok(());
+        }
+
+        tokio::select! {
+            result = before => result,
+            () = self.requested() => Ok(()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use squall_daemon::config::{
     Configured, Exposure, HostPort, Http, Log, LogFormat, LogLevel, SECRET_PREFIX, Setting, Size, Tls, TlsFiles,
@@ -31,6 +32,8 @@ pub struct WorkerConfig {
     pub tags: Vec<String>,
     /// Whether to allow plain-text connections from other machines.
     pub insecure: bool,
+    /// The longest wait for executors to migrate after SIGTERM.
+    pub drain_timeout: Duration,
     /// The slot settings.
     pub slots: Slots,
     /// The secrets that topologies may read.
@@ -118,6 +121,7 @@ impl WorkerConfig {
             zone: String::new(),
             tags: Vec::new(),
             insecure: false,
+            drain_timeout: Duration::from_secs(120),
             slots: Slots {
                 count: None,
                 environment: Vec::new(),
@@ -226,6 +230,9 @@ squall_daemon::settings! {
     "token_file", token_file, Some("\"/etc/squall/worker.token\""),
         "File containing a token with the `read` role, for masters that require tokens without TLS. With TLS, the \
          worker authenticates with its certificate.";
+    "drain_timeout", drain_timeout, None,
+        "Longest wait after SIGTERM for keyed state without checkpoints to migrate. Other work gets at most 15 s. \
+         The service manager should allow 30 s more before it kills the worker.";
     "slots.count", slots.count, Some("16"),
         "Maximum number of slots. Each slot is a process that belongs to one topology. Defaults to one for each \
          64 MiB of `capacity.memory`, from 4 to 256.";

@@ -21,6 +21,7 @@ use crate::core::{
     Beat, Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, Orders, PersistedState, StartError, State,
     Timeouts,
 };
+use crate::drain::DesiredSlots;
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::Cgroups;
@@ -64,6 +65,7 @@ pub(crate) struct Parts {
     pub readiness: watch::Sender<Readiness>,
     pub status: watch::Sender<Arc<WorkerStatus>>,
     pub neighbours: watch::Sender<Arc<Neighbours>>,
+    pub desired_slots: watch::Sender<DesiredSlots>,
     pub link_events: mpsc::Receiver<LinkEvent>,
     pub stats: mpsc::Sender<v1::SlotStats>,
     pub leave: CancellationToken,
@@ -149,7 +151,7 @@ impl Daemon {
             daemon.tasks.spawn(work);
         }
         daemon.publish();
-        daemon.publish_neighbours();
+        daemon.publish_placement();
         Ok(Some(daemon))
     }
 
@@ -238,7 +240,7 @@ impl Daemon {
             tracing::info!("slot {number}, incarnation {incarnation}: {}", exit.how);
             self.slots.remove(number);
         }
-        let may_change_neighbours = matches!(event, Event::Desired(_) | Event::Leave);
+        let may_change_placement = matches!(event, Event::Desired(_) | Event::Leave);
         let is_repeated = match &event {
             Event::Beat { number, beat, .. } => self.beats.insert(*number, beat.clone()).as_ref() == Some(beat),
             _ => false,
@@ -256,14 +258,15 @@ impl Daemon {
         if !is_repeated {
             self.publish();
         }
-        if may_change_neighbours {
-            self.publish_neighbours();
+        if may_change_placement {
+            self.publish_placement();
         }
     }
 
-    fn publish_neighbours(&self) {
+    fn publish_placement(&self) {
         let neighbours = crate::core::neighbours(&self.parts.name, &self.core.memory().wanted);
         self.parts.neighbours.send_replace(Arc::new(neighbours));
+        self.parts.desired_slots.send_replace(Arc::new(self.core.memory().wanted.clone()));
     }
 
     async fn persist(&mut self) {

@@ -52,6 +52,9 @@ pub enum WorkerError {
     /// Slots cannot run as the configured user.
     #[error("{0}")]
     InvalidUser(String),
+    /// A shutdown timed out before the state of these topologies had migrated.
+    #[error("the worker stopped before it could migrate the keyed state of {0}")]
+    NotMigrated(String),
     /// A background task stopped unexpectedly.
     #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
@@ -73,6 +76,7 @@ impl WorkerError {
             Self::Certificate(error) => error.code(),
             Self::Monitoring(error) => error.code(),
             Self::InvalidUser(_) => codes::NO_SLOT_USER,
+            Self::NotMigrated(_) => codes::STATE_LOST,
             Self::Part { .. } => codes::WORKER_PART_ENDED,
         }
     }
@@ -91,6 +95,9 @@ impl WorkerError {
             Self::Monitoring(error) => error.next_step(),
             Self::InvalidUser(_) => {
                 "run the worker as root and set slots.run_as to a local user, or unset slots.run_as"
+            }
+            Self::NotMigrated(_) => {
+                "look for state-lost in `squall events`; to prevent this, turn on checkpoints or raise drain_timeout"
             }
             Self::Part { .. } => "restart the worker, and report this bug with the worker's log",
         }

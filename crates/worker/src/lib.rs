@@ -11,6 +11,7 @@ mod cells;
 pub mod config;
 pub mod core;
 mod daemon;
+mod drain;
 mod error;
 mod java;
 mod keys;

@@ -22,6 +22,7 @@ use crate::cells::Cells;
 use crate::config::WorkerConfig;
 use crate::core::Masters;
 use crate::daemon::{Daemon, EVENT_QUEUE_CAPACITY, Parts};
+use crate::drain::Drain;
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::{Cgroups, Limits, memory_limit};
@@ -102,7 +103,7 @@ pub struct Node {
     address: SocketAddr,
     monitoring: Option<SocketAddr>,
     name: WorkerName,
-    readiness: watch::Receiver<Readiness>,
+    drain: Drain,
     leave: CancellationToken,
     retire: CancellationToken,
     settled: CancellationToken,
@@ -135,6 +136,8 @@ impl Node {
         let (stats, stats_receiver) = mpsc::channel(STATS_QUEUE_CAPACITY);
         let (neighbours, neighbours_receiver) = watch::channel(Arc::default());
         let (last_seen, last_seen_receiver) = watch::channel(Arc::default());
+        let (desired_slots, slots) = watch::channel(Arc::default());
+        let drain = Drain { worker: name.clone(), readiness: is_ready, slots, timeout: config.drain_timeout };
         let prober = Prober::new(&network, secured.probes);
         let advertised = config.advertised(address);
         let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), store.read()?.masters);
@@ -178,6 +181,7 @@ impl Node {
             readiness: readiness.clone(),
             status,
             neighbours,
+            desired_slots,
             link_events: link_receiver,
             stats,
             leave: leave.clone(),
@@ -191,7 +195,7 @@ impl Node {
         }
         tasks.spawn(work(parts, link, meter, monitor_neighbours(prober, neighbours_receiver, last_seen), stop.clone()));
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
-        Ok(Self { address, monitoring: monitored, name, readiness: is_ready, leave, retire, settled, stop, supervisor })
+        Ok(Self { address, monitoring: monitored, name, drain, leave, retire, settled, stop, supervisor })
     }
 
     /// Returns the address on which the worker answers liveness probes.
@@ -211,7 +215,7 @@ impl Node {
 
     /// Watches the worker's readiness. The worker is ready while it is connected to a master.
     pub fn readiness(&self) -> watch::Receiver<Readiness> {
-        self.readiness.clone()
+        self.drain.readiness.clone()
     }
 
     /// Waits until the worker has connected to a master or has failed.
@@ -222,19 +226,18 @@ impl Node {
     }
 
     /// Drains the worker: asks the leader to migrate its work and keyed state to other workers, as far as they have
-    /// capacity. Returns after at most 15 s, or once no master has been reachable for 5 s.
-    pub async fn retire(&self) {
-        const TIMEOUT: Duration = Duration::from_secs(15);
+    /// capacity. Returns within `drain_timeout`.
+    ///
+    /// # Errors
+    /// Fails if keyed state without checkpoints is still waiting to migrate. Stopping the worker then loses it.
+    pub async fn retire(&self) -> Result<(), WorkerError> {
         self.retire.cancel();
-        let moved = async {
-            tokio::select! {
-                () = self.settled.cancelled() => {}
-                () = self.over() => {}
-                () = isolated(self.readiness()) => {}
-            }
-        };
-        if tokio::time::timeout(TIMEOUT, moved).await.is_err() {
-            tracing::warn!("timed out migrating work to other workers; stopping the remaining slots");
+
+        tokio::select! {
+            biased;
+            () = self.settled.cancelled() => Ok(()),
+            () = self.over() => Ok(()),
+            result = self.drain.clone().expired() => result,
         }
     }
 
@@ -259,18 +262,6 @@ impl Node {
     pub async fn ended(self) -> Result<(), WorkerError> {
         let ended = self.supervisor.await;
         ended.unwrap_or_else(|error| Err(WorkerError::Part { part: "the supervisor", panicked: error.is_panic() }))
-    }
-}
-
-/// Waits until the worker has been disconnected for longer than an election or a switch to another master takes.
-async fn isolated(mut readiness: watch::Receiver<Readiness>) {
-    const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-    let is_ready = |it: &Readiness| matches!(it, Readiness::Ready);
-
-    while readiness.wait_for(|it| !is_ready(it)).await.is_ok() {
-        if !matches!(tokio::time::timeout(RECONNECT_TIMEOUT, readiness.wait_for(is_ready)).await, Ok(Ok(_))) {
-            return;
-        }
     }
 }
 

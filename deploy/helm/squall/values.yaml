@@ -49,6 +49,8 @@ workers:
     scaleDownAfterSeconds: 600
   # Number or percentage of workers that may be evicted at once.
   maxUnavailable: 1
+  # The longest wait for keyed state without checkpoints to migrate off a pod that is deleted. The default is 120.
+  drainTimeoutSeconds: null
   # Maximum number of slots per worker. By default it follows the container's memory limit.
   slots: null
   # User that slots run as, so that they cannot read the worker's key. Requires workers to run as root with a few

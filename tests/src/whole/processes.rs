@@ -22,6 +22,11 @@ pub(super) fn ends(pid: i32) {
 pub struct Started(pub(super) Vec<Child>);
 
 impl Started {
+    /// Returns the exit codes, once all the processes have exited by themselves.
+    pub fn exit_codes(&mut self) -> Option<Vec<i32>> {
+        self.0.iter_mut().map(|child| child.try_wait().ok()??.code()).collect()
+    }
+
     /// Returns `true` if all the processes have exited with status 0.
     pub fn have_succeeded(&mut self) -> bool {
         self.0.iter_mut().all(|child| matches!(child.try_wait(), Ok(Some(status)) if status.success()))

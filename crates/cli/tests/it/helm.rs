@@ -139,6 +139,17 @@ fn daemons_use_a_new_or_an_existing_service_account() {
 }
 
 #[test]
+fn a_worker_pod_is_not_killed_before_its_drain_timeout() {
+    for (settings, grace) in [(&[][..], "150"), (&["workers.drainTimeoutSeconds=600"], "630")] {
+        let rendered = render(settings).unwrap();
+        let workers = manifest(&rendered, "StatefulSet", "worker");
+
+        assert_eq!(values(workers, "terminationGracePeriodSeconds"), [grace]);
+        assert_eq!(workers.contains("value: \"600s\""), !settings.is_empty());
+    }
+}
+
+#[test]
 fn each_ingest_port_is_forwarded_to_the_workers() {
     assert!(!render(&[]).unwrap().contains("test-squall-ingest"));
 

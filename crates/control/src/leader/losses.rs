@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 
 use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
-use squall_types::topology::Keying;
-use squall_types::topology::settings::GUARANTEES;
 
 use super::reports::SlotReports;
 use crate::{Audit, Command, Deployed, Line, Migration, State};
@@ -52,18 +50,7 @@ fn untransferred(migration: &Migration, topology: &Deployed, slot: &SlotId, repo
 
 /// Returns the command that records a loss for the keyed components among `executors`, if there are any.
 fn loss(topology: &Deployed, slot: &SlotId, executors: impl IntoIterator<Item = ExecutorId>) -> Option<Command> {
-    if topology.has_checkpoints() {
-        return None;
-    }
-    let checked = topology.shape().checked();
-    let indexes = executors.into_iter().filter_map(|executor| checked.component_of(executor.first));
-
-    // A pipeline's sink has a key only to keep that key's rows in order.
-    let sinks = GUARANTEES.get(&checked.topology().config).unwrap_or_default();
-    let is_sink = |index: usize| sinks.contains_key(checked.component(index).id.as_str());
-
-    let keyed = indexes.filter(|index| !matches!(checked.keying(*index), Keying::No(_)) && !is_sink(*index));
-    let components: BTreeSet<String> = keyed.map(|index| checked.component(index).id.to_string()).collect();
+    let components = topology.shape().checked().unsaved_components(executors);
     if components.is_empty() {
         return None;
     }

@@ -1,7 +1,11 @@
 //! Determines whether a component's inputs allow keyed state.
 
+use std::collections::BTreeSet;
+
 use super::problem::Subscription;
+use super::settings::GUARANTEES;
 use super::{Checked, Component, Fields, Grouping, Input};
+use crate::cluster::ExecutorId;
 use crate::{Code, ComponentId, codes};
 
 /// How a component's rows are keyed.
@@ -74,6 +78,20 @@ impl NotKeyed {
 }
 
 impl Checked {
+    /// Returns the components that lose keyed state if these executors stop. With checkpoints, there are none.
+    pub fn unsaved_components(&self, executors: impl IntoIterator<Item = ExecutorId>) -> BTreeSet<&str> {
+        if self.topology().checkpoints.is_some() {
+            return BTreeSet::new();
+        }
+
+        let indexes = executors.into_iter().filter_map(|executor| self.component_of(executor.first));
+        let keyed = indexes.filter(|index| !matches!(self.keying(*index), Keying::No(_)));
+
+        // A pipeline's sink has a key only to keep that key's rows in order.
+        let sinks = GUARANTEES.get(&self.topology().config).unwrap_or_default();
+        keyed.map(|index| self.component(index).id.as_str()).filter(|id| !sinks.contains_key(*id)).collect()
+    }
+
     /// Returns how a component's inputs are keyed.
     ///
     /// # Panics

@@ -52,8 +52,12 @@ spec:
         # Daemons read their configuration once, so a change must replace the pods.
         checksum/config: {{ $root.Files.Get (printf "files/%s.toml" $role) | sha256sum }}
     spec:
-      # On SIGTERM, a worker migrates its executors for up to 15 s, and then drains its slots.
+      {{- if eq $role "worker" }}
+      # On SIGTERM, a worker migrates its executors, and then drains its slots.
+      terminationGracePeriodSeconds: {{ add ($values.drainTimeoutSeconds | default 120) 30 }}
+      {{- else }}
       terminationGracePeriodSeconds: 30
+      {{- end }}
       {{- include "squall.podSettings" (dict "root" $root "role" $role "values" $values) | nindent 6 }}
       {{- with include "squall.serviceAccount" $root }}
       serviceAccountName: {{ quote . }}
@@ -91,6 +95,10 @@ spec:
               value: {{ include "squall.dashboardHosts" $root | quote }}
             {{- end }}
             {{- if eq $role "worker" }}
+            {{- with $values.drainTimeoutSeconds }}
+            - name: SQUALL_DRAIN_TIMEOUT
+              value: "{{ int . }}s"
+            {{- end }}
             {{- if not (kindIs "invalid" $values.slots) }}
             - name: SQUALL_SLOTS_COUNT
               value: {{ $values.slots | quote }}

@@ -2,7 +2,7 @@
 
 use squall_tests::hold::{Hold, Point};
 use squall_tests::until;
-use squall_tests::whole::{SOON, SlotProcess, Started, Whole, kill};
+use squall_tests::whole::{SOON, Signal, SlotProcess, Started, Whole, kill, signal};
 
 use squall_tests::books::Oracle;
 
@@ -110,6 +110,52 @@ async fn a_terminated_worker_hands_over_its_state_through_an_election() {
 
     oracle.makes_progress().await;
     has_kept_all(&cluster, &oracle).await;
+}
+
+async fn logs(cluster: &Whole, text: &str) {
+    let logged = || async {
+        let log = std::fs::read_to_string(cluster.folder().join("log")).expect("the cluster has a log");
+        if log.contains(text) { Ok(()) } else { Err("not logged") }
+    };
+    until(text, SOON, logged).await;
+}
+
+#[tokio::test]
+async fn a_terminated_worker_keeps_its_state_until_the_masters_return() {
+    let cluster = Whole::start(1, 2);
+    let oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+    oracle.makes_progress().await;
+
+    let master = cluster.leader().await;
+    cluster.kill(&master);
+    cluster.terminate("worker-1");
+    logs(&cluster, "more to migrate the keyed state of oracle").await;
+
+    let _master = cluster.start_all_again(&[master]);
+    reaches(&cluster, "worker-left", 1).await;
+    oracle.makes_progress().await;
+    has_kept_all(&cluster, &oracle).await;
+}
+
+#[tokio::test]
+async fn a_worker_that_times_out_with_unsaved_state_stops_its_slots_and_fails() {
+    let cluster = Whole::start(1, 1);
+    cluster.kill("worker-1");
+    let child = cluster.restart_command("worker-1").env("SQUALL_DRAIN_TIMEOUT", "1s").spawn().expect("it starts");
+    let pid = child.id().cast_signed();
+    let mut worker = Started::from(child);
+    reaches(&cluster, "worker-registered", 2).await;
+
+    let _oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+    cluster.kill(&cluster.leader().await);
+    signal(pid, Signal::TERM);
+
+    let codes = until("the worker's exit", SOON, || std::future::ready(worker.exit_codes().ok_or("it runs"))).await;
+    assert_eq!(codes, [1]);
+    assert!(cluster.processes_on("worker-1").is_empty());
+    logs(&cluster, "SQ8013").await;
 }
 
 #[tokio::test]

@@ -39,7 +39,9 @@ pub(super) trait Daemon: Sized {
     async fn ended(self) -> Result<(), CliError>;
 
     /// Moves the daemon's work elsewhere before a shutdown.
-    async fn retire(&self) {}
+    async fn retire(&self) -> Result<(), CliError> {
+        Ok(())
+    }
 
     /// Shuts the daemon down gracefully.
     async fn end(self) -> Result<(), CliError>;
@@ -108,8 +110,8 @@ impl Daemon for squall_worker::Node {
         Ok(self.ended().await?)
     }
 
-    async fn retire(&self) {
-        self.retire().await;
+    async fn retire(&self) -> Result<(), CliError> {
+        Ok(self.retire().await?)
     }
 
     async fn end(self) -> Result<(), CliError> {
@@ -161,8 +163,9 @@ pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCod
             Ok(ExitCode::FAILURE)
         }
         () = stop.requested() => {
-            stop.run_if_graceful(daemon.retire()).await;
+            let drained = stop.run_if_graceful(daemon.retire()).await;
             daemon.end().await?;
+            drained?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -150,9 +150,10 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
         () = master.over() => master.ended().await?,
         () = worker.over() => worker.ended().await?,
         () = stop.requested() => {
-            stop.run_if_graceful(worker.retire()).await;
+            let drained = stop.run_if_graceful(worker.retire()).await;
             worker.leave().await?;
             master.shutdown().await?;
+            drained?;
             return Ok(ExitCode::SUCCESS);
         }
     }
