@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use squall_daemon::http::Readiness;
 use squall_types::cluster::{Step, WorkerName};
+use squall_types::codes;
 use squall_types::topology::Topology;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +19,9 @@ const RECOVERABLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Longer than an election or a switch to another master takes.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The leader's report that a worker has settled can overtake the desired state that removes its slots.
+const DESIRED_STATE_LAG: Duration = Duration::from_secs(1);
 
 /// A worker's desired slots, by slot number.
 pub(crate) type DesiredSlots = Arc<BTreeMap<u16, DesiredSlot>>;
@@ -33,32 +37,51 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    /// Returns once the worker should stop waiting for the leader to finish the migration.
+    /// Returns once the worker should stop its slots. `settled` completes when the leader has nothing more to move.
     ///
     /// # Errors
     /// Fails if the worker still has the only copy of keyed state at the timeout.
-    pub async fn expired(mut self) -> Result<(), WorkerError> {
+    pub async fn wait(mut self, settled: impl Future<Output = ()>) -> Result<(), WorkerError> {
         let started_at = Instant::now();
         let cause = tokio::select! {
+            biased;
+            () = settled => {
+                if let Some(topologies) = self.unsaved_after(DESIRED_STATE_LAG).await {
+                    tracing::warn!(
+                        code = %codes::STATE_LOST,
+                        "no other worker has room; discarding the keyed state of {topologies}, which has no checkpoints"
+                    );
+                }
+                return Ok(());
+            }
             () = sleep(self.timeout.min(RECOVERABLE_TIMEOUT)) => "the migration has not finished",
             () = isolated(self.readiness.clone()) => "no master is reachable",
         };
 
-        if let Some(topologies) = self.unsaved() {
-            let remaining = self.timeout.saturating_sub(started_at.elapsed());
+        let Some(topologies) = self.unsaved() else {
+            tracing::warn!("{cause}; stopping the remaining slots");
+            return Ok(());
+        };
+
+        let remaining = self.timeout.saturating_sub(started_at.elapsed());
+        if !remaining.is_zero() {
             tracing::warn!(
                 "{cause}; waiting up to {:.0} s more to migrate the keyed state of {topologies}, which has no \
                  checkpoints; send SIGTERM again to discard it",
                 remaining.as_secs_f64()
             );
-
-            let migrated = self.slots.wait_for(|slots| !slots.values().any(|it| has_unsaved_state(&self.worker, it)));
-            let _ = timeout(remaining, migrated).await;
-            return self.unsaved().map_or(Ok(()), |topologies| Err(WorkerError::NotMigrated(topologies)));
         }
 
-        tracing::warn!("{cause}; stopping the remaining slots");
-        Ok(())
+        // `settled` no longer ends the wait: after an outage, the masters can return before the workers that have room.
+        self.unsaved_after(remaining).await.map_or(Ok(()), |topologies| Err(WorkerError::NotMigrated(topologies)))
+    }
+
+    /// Waits up to `limit` for all unsaved state to leave, and lists the topologies whose state has not.
+    async fn unsaved_after(&mut self, limit: Duration) -> Option<String> {
+        let migrated = self.slots.wait_for(|slots| !slots.values().any(|it| has_unsaved_state(&self.worker, it)));
+        let _ = timeout(limit, migrated).await;
+
+        self.unsaved()
     }
 
     /// Lists the topologies that would lose state if the worker stopped now.
@@ -123,8 +146,8 @@ mod tests {
         slot
     }
 
-    /// Drains a worker whose slot is removed after `removed_after` seconds. Returns the seconds waited, and whether
-    /// the state was kept.
+    /// Drains a worker that settles after 30 s, and whose slot is removed after `removed_after` seconds. Returns the
+    /// seconds waited, and whether the state was kept.
     async fn drain(slot: DesiredSlot, readiness: Readiness, removed_after: u64) -> (u64, bool) {
         let (_connection, readiness) = watch::channel(readiness);
         let (leader, slots) = watch::channel(Arc::new(BTreeMap::from([(0, slot)])));
@@ -132,7 +155,7 @@ mod tests {
         let started_at = Instant::now();
 
         let waited = async {
-            let result = drain.expired().await;
+            let result = drain.wait(sleep(Duration::from_secs(30))).await;
             (started_at.elapsed().as_secs(), result.is_ok())
         };
         let removed = async {

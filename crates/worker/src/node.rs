@@ -235,9 +235,8 @@ impl Node {
 
         tokio::select! {
             biased;
-            () = self.settled.cancelled() => Ok(()),
             () = self.over() => Ok(()),
-            result = self.drain.clone().expired() => result,
+            result = self.drain.clone().wait(self.settled.cancelled()) => result,
         }
     }
 

@@ -139,6 +139,17 @@ async fn a_terminated_worker_keeps_its_state_until_the_masters_return() {
 }
 
 #[tokio::test]
+async fn a_terminated_worker_warns_of_state_that_fits_nowhere_else() {
+    let cluster = Whole::start(1, 1);
+    let _oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+
+    cluster.terminate("worker-1");
+    logs(&cluster, "discarding the keyed state of oracle").await;
+    reaches(&cluster, "state-lost", 1).await;
+}
+
+#[tokio::test]
 async fn a_worker_that_times_out_with_unsaved_state_stops_its_slots_and_fails() {
     let cluster = Whole::start(1, 1);
     cluster.kill("worker-1");
