@@ -61,6 +61,7 @@ fn loss(topology: &Deployed, slot: &SlotId, executors: impl IntoIterator<Item = 
 #[cfg(test)]
 mod tests {
     use squall_types::cluster::AssignmentVersion;
+    use squall_types::topology::settings::GUARANTEES;
 
     use super::*;
     use crate::leader::SlotReport;
