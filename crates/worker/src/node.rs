@@ -120,9 +120,7 @@ impl Node {
         let user = slot_user(&config)?;
         let store = Arc::new(Store::open(&config.data_dir, user)?);
         let (limits, limits_error) = limits(&config);
-        let listening = Machine.bind(config.listen).await;
-        let (address, incoming) =
-            listening.map_err(|source| WorkerError::Listen { address: config.listen, source: Arc::new(source) })?;
+        let (address, incoming) = listen(config.listen).await?;
         let name = secured.name.clone().filter(|_| config.name.is_none()).unwrap_or_else(|| config.name_at(address));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
@@ -380,6 +378,11 @@ async fn serve_grpc(
         served = serving => served.map_err(|_| WorkerError::Part { part: "the probe server", panicked: false }),
         () = late => Ok(()),
     }
+}
+
+/// Binds the worker's gRPC address.
+async fn listen(address: SocketAddr) -> Result<(SocketAddr, Incoming), WorkerError> {
+    Machine.bind(address).await.map_err(|source| WorkerError::Listen { address, source: Arc::new(source) })
 }
 
 async fn bind(
