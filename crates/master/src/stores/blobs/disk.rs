@@ -10,6 +10,8 @@ use bytes::Bytes;
 pub type DiskFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A directory of files. The simulation's implementation loses unsynced data in a crash.
+///
+/// A change whose future is dropped takes effect either before the next change or never.
 pub trait BlobDisk: Send + Sync + 'static {
     /// Lists all files with their sizes.
     fn list(&self) -> DiskFuture<'_, Vec<(String, u64)>>;

@@ -4,8 +4,10 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::Mutex;
 
 use super::disk::{BlobDisk, DiskFuture};
 
@@ -13,6 +15,8 @@ use super::disk::{BlobDisk, DiskFuture};
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     folder: PathBuf,
+    /// Held while a change runs on the blocking pool.
+    changing: Arc<Mutex<()>>,
 }
 
 impl FileDisk {
@@ -29,7 +33,7 @@ impl FileDisk {
         if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }
-        Ok(Self { folder: folder.to_owned() })
+        Ok(Self { folder: folder.to_owned(), changing: Arc::default() })
     }
 
     fn run<T: Send + 'static>(
@@ -38,6 +42,20 @@ impl FileDisk {
     ) -> DiskFuture<'static, T> {
         let folder = self.folder.clone();
         Box::pin(async move { tokio::task::spawn_blocking(move || work(&folder)).await.map_err(io::Error::other)? })
+    }
+
+    /// Like `run`, but waits for earlier changes. A change continues if its caller is cancelled, and could otherwise
+    /// truncate or rename the file of the next upload.
+    fn change(&self, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> DiskFuture<'_, ()> {
+        Box::pin(async move {
+            let guard = self.changing.clone().lock_owned().await;
+            let guarded = move |folder: &Path| {
+                let _guard = guard;
+                work(folder)
+            };
+
+            self.run(guarded).await
+        })
     }
 }
 
@@ -57,8 +75,13 @@ impl BlobDisk for FileDisk {
     }
 
     fn write(&self, name: String, offset: u64, data: Bytes) -> DiskFuture<'_, ()> {
-        self.run(move |folder| {
+        self.change(move |folder| {
             let mut file = OpenOptions::new().create(true).truncate(false).write(true).open(folder.join(name))?;
+            // `set_len` would fill the gap with zeros.
+            if file.metadata()?.len() < offset {
+                return Err(io::Error::new(ErrorKind::UnexpectedEof, "the partial file was truncated or removed"));
+            }
+
             file.set_len(offset)?;
             file.seek(SeekFrom::Start(offset))?;
             file.write_all(&data)
@@ -76,16 +99,18 @@ impl BlobDisk for FileDisk {
     }
 
     fn publish(&self, from: String, to: String) -> DiskFuture<'_, ()> {
-        self.run(move |folder| {
-            let from = folder.join(from);
-            File::open(&from)?.sync_all()?;
-            std::fs::rename(from, folder.join(to))?;
-            File::open(folder)?.sync_all()
+        Box::pin(async move {
+            // Syncing a large file is slow, so other uploads continue meanwhile.
+            let name = from.clone();
+            self.run(move |folder| File::open(folder.join(name))?.sync_all()).await?;
+
+            self.change(move |folder| std::fs::rename(folder.join(from), folder.join(to))).await?;
+            self.run(|folder| File::open(folder)?.sync_all()).await
         })
     }
 
     fn remove(&self, name: String) -> DiskFuture<'_, ()> {
-        self.run(move |folder| match std::fs::remove_file(folder.join(name)) {
+        self.change(move |folder| match std::fs::remove_file(folder.join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => File::open(folder)?.sync_all(),
         })

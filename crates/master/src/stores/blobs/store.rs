@@ -165,15 +165,19 @@ impl BlobStore {
         let mut hash = Sha256::default();
         let hashed = self.hash(id.to_string(), id, &mut hash, u64::MAX).await;
         let size = hashed.inspect_err(|error| self.forget_if_unreadable(id, error))?;
-        let intact = BlobId::from_bytes(hash.finish()) == id;
-        {
-            let mut index = self.lock();
-            if intact {
-                index.whole.insert(id, CompleteBlob { size, verified: true });
-                return Ok(());
-            }
-            index.whole.remove(&id);
+        self.check_hash(id, hash).await?;
+
+        self.lock().whole.insert(id, CompleteBlob { size, verified: true });
+        Ok(())
+    }
+
+    /// Removes a package and fails, unless the hash of its stored content matches its id.
+    pub(super) async fn check_hash(&self, id: BlobId, hash: Sha256) -> Result<(), BlobError> {
+        if BlobId::from_bytes(hash.finish()) == id {
+            return Ok(());
         }
+
+        self.gone(id);
         self.disk.remove(id.to_string()).await.map_err(BlobError::Disk)?;
         Err(BlobError::Damaged(id))
     }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use squall_daemon::Sha256;
 use squall_types::cluster::BlobId;
@@ -219,6 +220,19 @@ async fn a_damaged_package_is_detected_after_a_restart_and_can_be_replaced() {
 }
 
 #[tokio::test]
+async fn a_download_detects_damage_without_a_restart() {
+    let disk = Memory::new(1 << 20);
+    let store = open(&disk).await;
+    let content = content(600_000);
+    put(&store, &content).await.unwrap();
+
+    disk.edit(&id(&content).to_string(), |data| data[0] ^= 1);
+
+    assert!(matches!(get(&store, id(&content), 0).await, Err(BlobError::Damaged(_))));
+    assert_eq!((store.list(), disk.names()), (Vec::new(), Vec::new()));
+}
+
+#[tokio::test]
 async fn a_package_missing_from_the_disk_is_forgotten() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
@@ -321,6 +335,39 @@ async fn the_store_works_on_a_real_disk() {
     let store = real().await.unwrap();
     assert!(matches!(store.get(self::id(b""), 0).await, Err(BlobError::Damaged(_))));
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn an_upload_that_is_cancelled_at_its_end_does_not_damage_the_next() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(Arc::new(FileDisk::open(dir.path()).unwrap()), LIMIT).await.unwrap();
+
+    for size in 300_000..300_010 {
+        let content = content(size);
+        let mut upload = store.upload(id(&content), size as u64, 0).await.unwrap();
+        upload.write(content.clone().into()).await.unwrap();
+        let _ = upload.finish().now_or_never();
+
+        put(&store, &content).await.unwrap();
+
+        let stored = std::fs::read(dir.path().join(id(&content).to_string())).unwrap();
+        assert_eq!(id(&stored), id(&content));
+    }
+}
+
+#[tokio::test]
+async fn an_upload_fails_if_its_partial_file_disappears() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(Arc::new(FileDisk::open(dir.path()).unwrap()), LIMIT).await.unwrap();
+    let mut upload = store.upload(id(b"xy"), 2, 0).await.unwrap();
+    upload.write(Bytes::from_static(b"x")).await.unwrap();
+
+    std::fs::remove_file(dir.path().join(format!("{}.part", id(b"xy")))).unwrap();
+
+    assert!(matches!(upload.write(Bytes::from_static(b"y")).await, Err(BlobError::Disk(_))));
+    drop(upload);
+    assert!(matches!(store.upload(id(b"xy"), 2, 1).await, Err(BlobError::Offset { received: 0, .. })));
+    put(&store, b"xy").await.unwrap();
 }
 
 proptest! {

@@ -125,11 +125,13 @@ pub struct Download {
     id: BlobId,
     size: u64,
     offset: u64,
+    /// Detects damage since the package was verified. `None` if the download skips the start.
+    hash: Option<Sha256>,
 }
 
 impl Download {
-    pub(super) const fn new(store: BlobStore, id: BlobId, size: u64, offset: u64) -> Self {
-        Self { store, id, size, offset }
+    pub(super) fn new(store: BlobStore, id: BlobId, size: u64, offset: u64) -> Self {
+        Self { store, id, size, offset, hash: (offset == 0).then(Sha256::default) }
     }
 
     /// Returns the size of the whole package.
@@ -140,7 +142,7 @@ impl Download {
     /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
-    /// Fails if the package has been removed, or on a disk error.
+    /// Fails if the package has been removed or is damaged, or on a disk error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
         if self.offset >= self.size {
             return Ok(None);
@@ -152,6 +154,13 @@ impl Download {
         };
         let data = data.inspect_err(|error| self.store.forget_if_unreadable(self.id, error))?;
         self.offset += data.len() as u64;
+
+        if let Some(hash) = &mut self.hash {
+            hash.update(&data);
+        }
+        if let Some(hash) = self.hash.take_if(|_| self.offset >= self.size) {
+            self.store.check_hash(self.id, hash).await?;
+        }
         Ok(Some(data))
     }
 }
