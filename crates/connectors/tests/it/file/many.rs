@@ -142,7 +142,30 @@ fn a_bounded_run_with_event_time_and_no_checkpoints_uses_queues() {
 }
 
 mod soak {
+    use std::time::{Duration, Instant};
+
     use super::*;
+
+    /// An unoptimized build can take a minute to list a million files, and then pauses four times as long. That is
+    /// more than `Job::wait_until` allows.
+    const STALL_LIMIT: Duration = Duration::from_secs(600);
+
+    fn wait_through_listings(job: &Job, count: i64) {
+        let mut rows = 0;
+        let mut changed_at = Instant::now();
+
+        while rows < count as usize {
+            assert!(changed_at.elapsed() < STALL_LIMIT, "stalled at {rows} of {count} rows\n{}", job.log());
+            std::thread::sleep(Duration::from_millis(250));
+
+            let output = fs::read(job.path("out.json")).unwrap_or_default();
+            let found = memchr::memchr_iter(b'\n', &output).count();
+            if found != rows {
+                rows = found;
+                changed_at = Instant::now();
+            }
+        }
+    }
 
     /// `SQUALL_SOAK_FILES` changes the number of files.
     #[test]
@@ -155,7 +178,7 @@ mod soak {
                 job.start();
             }
             deliver(&job, round * step..(round + 1) * step, |id| format!("in/{id}.jsonl"));
-            wait_for_rows(&job, (round + 1) * step);
+            wait_through_listings(&job, (round + 1) * step);
         }
         job.stop();
         assert_complete(&job, 20 * step);
