@@ -146,6 +146,7 @@ impl Lifecycle {
         tasks.spawn(watch_log(ended));
         tasks.spawn(check_cluster(core.clone(), self.local.clone()));
         tasks.spawn(never_ends(packages::sweep(core.clone())));
+        tasks.spawn(never_ends(packages::scrub(core.clone())));
         tasks.spawn(never_ends(secret_key::maintain(core.clone())));
         tasks.spawn(never_ends(checkpoint_files::maintain(core.clone())));
         tasks.spawn(never_ends(gauges::publish_readiness(core.clone(), self.readiness, self.health)));

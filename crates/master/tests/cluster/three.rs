@@ -12,7 +12,8 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::packages::{get, package, put};
 use crate::support::{
-    Master, Worker, config, free_addresses, header, hello, mutation, request_id, start, submission, submit, within,
+    Master, Worker, config, free_addresses, header, hello, mutation, request_id, start, submission, submit, until,
+    within,
 };
 
 /// The masters of one cluster, by number.
@@ -230,6 +231,47 @@ async fn a_package_is_replicated_to_every_master_and_served_by_any() {
             }
         };
         assert_eq!(within(fetched).await, bytes);
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_copy_that_nothing_reads_is_replaced() {
+    let mut three = Three::formed().await;
+    let (id, bytes) = package(10_000);
+    put(three.get(0), &id, bytes.len(), 0, &bytes).await.unwrap();
+
+    let follower = three.follower();
+    let copy = three.configs[follower].blobs_dir().join(&id);
+    let is_intact = async || std::fs::read(&copy).is_ok_and(|found| found == bytes);
+    until(is_intact).await;
+
+    three.kill(follower).await;
+    std::fs::write(&copy, vec![0; bytes.len()]).unwrap();
+    three.start(follower).await;
+
+    until(is_intact).await;
+}
+
+#[tokio::test]
+async fn the_leader_replaces_its_copy_while_either_follower_is_down() {
+    for distance in [1, 2] {
+        let mut three = Three::formed().await;
+        let (id, bytes) = package(10_000);
+        put(three.get(0), &id, bytes.len(), 0, &bytes).await.unwrap();
+        until(async || {
+            let listed = BlobsClient::new(three.get(0).channel()).list(v1::ListBlobsRequest {}).await;
+            listed.is_ok_and(|listed| listed.into_inner().blobs[0].masters.len() == 3)
+        })
+        .await;
+
+        let leader = three.leader().await;
+        three.kill((leader + distance) % 3).await;
+        let copy = three.configs[leader].blobs_dir().join(&id);
+        std::fs::remove_file(&copy).unwrap();
+        // The download makes the leader notice the loss.
+        let _ = get(three.get(leader), &id, 0).await;
+
+        until(async || std::fs::read(&copy).is_ok_and(|found| found == bytes)).await;
     }
 }
 

@@ -161,13 +161,20 @@ impl BlobStore {
         }
     }
 
-    async fn verify(&self, id: BlobId) -> Result<(), BlobError> {
+    /// Compares the stored content of a package with its id.
+    ///
+    /// # Errors
+    /// Fails on a disk error, or if the package is missing or damaged. A damaged one is removed.
+    pub(crate) async fn verify(&self, id: BlobId) -> Result<(), BlobError> {
         let mut hash = Sha256::default();
         let hashed = self.hash(id.to_string(), id, &mut hash, u64::MAX).await;
         let size = hashed.inspect_err(|error| self.forget_if_unreadable(id, error))?;
         self.check_hash(id, hash).await?;
 
-        self.lock().whole.insert(id, CompleteBlob { size, verified: true });
+        // The package may have been removed in the meantime.
+        if let Some(whole) = self.lock().whole.get_mut(&id) {
+            *whole = CompleteBlob { size, verified: true };
+        }
         Ok(())
     }
 

@@ -24,6 +24,12 @@ use crate::stores::blobs::{BlobError, StoredBlob};
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest interval between the leader's checks for missing copies.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of consecutive failed repairs for each warning. Single failures are normal during an upload.
+const FAILURES_PER_WARNING: u64 = 60;
+/// The pause after this master has verified all its packages.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The pause before a package is verified, which leaves the disk to Raft.
+const SCRUB_PAUSE: Duration = Duration::from_secs(2);
 /// The interval between scans of this master's packages.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which an unused package is kept.
@@ -53,13 +59,20 @@ fn has_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
 }
 
 pub(super) async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> bool {
+    let fetched = fetch_from_any(core, id, size, held_by).await;
+    fetched.inspect_err(|fault| tracing::warn!("{}", fault.failure().cause)).is_ok()
+}
+
+/// Fetches a package from the first holder that serves it, or returns the last failure.
+async fn fetch_from_any(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> Answer<()> {
+    let mut failed = Fault::from(BlobError::Missing(id));
     for from in held_by.iter().filter(|it| **it != core.local.id).filter_map(|it| core.address_of(*it)) {
         match fetch(core, id, size, &from).await {
-            Ok(()) => return true,
-            Err(fault) => tracing::warn!("{}", fault.failure().cause),
+            Ok(()) => return Ok(()),
+            Err(fault) => failed = fault,
         }
     }
-    false
+    Err(failed)
 }
 
 /// Like [`ensure_replicated`], and also renews the package's retention, because the caller is about to refer to it.
@@ -182,11 +195,15 @@ fn missing(state: &State) -> Vec<Missing> {
 /// Replicates every package to every member, while this master is the leader.
 pub(crate) async fn repair_copies(core: Arc<Core>) {
     let mut applied = core.shared.applied();
+    let mut attempt = 1_u64;
     loop {
         applied.mark_unchanged();
         let missing = missing(&core.read());
         let lacking = !missing.is_empty();
-        let made = futures_util::future::join_all(missing.into_iter().map(|it| copy(&core, it))).await;
+        let warns = attempt.is_multiple_of(FAILURES_PER_WARNING);
+        let made = futures_util::future::join_all(missing.into_iter().map(|it| copy(&core, it, warns))).await;
+
+        attempt = if made.contains(&false) { attempt + 1 } else { 1 };
         if made.contains(&true) {
             continue;
         }
@@ -198,15 +215,11 @@ pub(crate) async fn repair_copies(core: Arc<Core>) {
     }
 }
 
-/// Makes one copy, and returns `true` on success.
-async fn copy(core: &Core, missing: Missing) -> bool {
+/// Makes one copy, and returns `true` on success. A failure is logged as a warning if `warns` is set.
+async fn copy(core: &Core, missing: Missing, warns: bool) -> bool {
     let Missing { member, id, size, held_by } = missing;
     let copied = if member == core.local.id {
-        let holder = held_by.iter().find(|it| **it != member).and_then(|it| core.address_of(*it));
-        match holder {
-            Some(from) => fetch(core, id, size, &from).await,
-            None => return false,
-        }
+        fetch_from_any(core, id, size, &held_by).await
     } else {
         ask(core, member, id, size).await
     };
@@ -218,9 +231,32 @@ async fn copy(core: &Core, missing: Missing) -> bool {
         Err(fault) => Err(fault),
     };
     if let Err(fault) = &held {
-        tracing::debug!("{member} is still missing package {}: {}", id.short(), fault.failure().cause);
+        let message = format!("{member} is still missing package {}: {}", id.short(), fault.failure().cause);
+        if warns {
+            tracing::warn!("{message}");
+        } else {
+            tracing::debug!("{message}");
+        }
     }
     held.is_ok()
+}
+
+/// Periodically verifies this master's packages, so that a corrupt copy is replaced even if nothing reads it.
+pub(crate) async fn scrub(core: Arc<Core>) {
+    loop {
+        for StoredBlob { id, .. } in core.blobs.list() {
+            tokio::time::sleep(SCRUB_PAUSE).await;
+
+            // The store itself logs missing and damaged packages.
+            if core.blobs.size(id).is_some()
+                && let Err(error @ BlobError::Disk(_)) = core.blobs.verify(id).await
+            {
+                tracing::warn!(code = %error.code(), "cannot verify package {}: {error}", id.short());
+            }
+        }
+
+        tokio::time::sleep(SCRUB_INTERVAL).await;
+    }
 }
 
 /// The size of each unused package or partial upload, and the time at which that size last changed.

@@ -7,7 +7,7 @@ mod local;
 mod parts;
 mod service;
 
-pub(crate) use copies::{repair_copies, sweep};
+pub(crate) use copies::{repair_copies, scrub, sweep};
 pub(crate) use local::{open, store};
 pub(crate) use parts::Parts;
 pub(crate) use service::{BlobsService, FetchService};
