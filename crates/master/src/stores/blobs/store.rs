@@ -132,7 +132,11 @@ impl BlobStore {
         let whole = self.lock().whole.get(&id).copied().ok_or(BlobError::Missing(id))?;
         if !whole.verified {
             self.verify(id).await?;
+        } else if whole.size > 0 {
+            // Detect a missing or truncated file now, while the caller can still use another master's copy.
+            Download::new(self.clone(), id, whole.size, whole.size - 1).next().await?;
         }
+
         Ok(Download::new(self.clone(), id, whole.size, offset))
     }
 

@@ -253,6 +253,23 @@ async fn a_package_missing_from_the_disk_is_forgotten() {
 }
 
 #[tokio::test]
+async fn a_missing_or_truncated_package_fails_before_its_download_starts() {
+    let disk = Memory::new(1 << 20);
+    let store = open(&disk).await;
+    let lost = content(3_000);
+    let short = content(4_000);
+    put(&store, &lost).await.unwrap();
+    put(&store, &short).await.unwrap();
+
+    disk.0.lock().unwrap().files.remove(&id(&lost).to_string());
+    disk.edit(&id(&short).to_string(), |data| data.truncate(3_999));
+
+    assert!(matches!(store.get(id(&lost), 0).await, Err(BlobError::Missing(_))));
+    assert!(matches!(store.get(id(&short), 0).await, Err(BlobError::Damaged(_))));
+    assert_eq!(store.list(), []);
+}
+
+#[tokio::test]
 async fn a_package_has_one_upload_at_a_time() {
     let store = open(&Memory::new(1 << 20)).await;
     let first = store.upload(id(b"x"), 1, 0).await.unwrap();
