@@ -63,7 +63,7 @@ make_disk
 
 # With -icount, a busy guest's clock advances by 1 ns for each instruction. On the host's clock, emulated TLS handshakes
 # and heartbeats miss their deadlines, and the masters keep losing their leader.
-timeout 2h qemu-system-x86_64 -accel tcg -icount shift=0 -cpu Nehalem -m 6G -nic none -display none -no-reboot \
+timeout 4h qemu-system-x86_64 -accel tcg -icount shift=0 -cpu Nehalem -m 6G -nic none -display none -no-reboot \
     -serial file:share/console.log -pidfile qemu.pid -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* \
     -append 'root=/dev/vda rw console=ttyS0 mitigations=off panic=-1' \
     -drive file=disk.img,format=raw,if=virtio,cache=unsafe \
