@@ -64,7 +64,14 @@ pub fn create(source: &Postgres, target: &Postgres) -> [String; 2] {
 #[track_caller]
 pub fn await_progress(source: &Postgres, target: &Postgres, context: impl Fn() -> String) {
     let done = Database::open(source, "bank").psql("SELECT count(*) FROM pgbench_history");
-    Database::open(target, "reports").wait_until(&format!("SELECT sum(transfers) > {done} FROM tellers"), context);
+    let reports = Database::open(target, "reports");
+
+    // The two counts distinguish a pipeline that has stalled from one that is behind.
+    let reported = || reports.psql("SELECT coalesce(sum(transfers), 0) FROM tellers");
+    let before = reported();
+    let describe = || format!("the report went from {before} to {} transfers\n{}", reported(), context());
+
+    reports.wait_until(&format!("SELECT sum(transfers) > {done} FROM tellers"), describe);
 }
 
 /// Waits until the report equals the batch query, and asserts that it never showed part of a transaction.
