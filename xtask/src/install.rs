@@ -38,11 +38,17 @@ pub fn from_git() -> Result<(), Error> {
     cargo_install(&["--git", &format!("file://{}", Metadata::read()?.workspace_root.display()), "squall-cli"])
 }
 
-/// Checks that every crate builds from its `.crate` package.
+/// Checks that every publishable crate builds from its `.crate` package.
 pub fn package() -> Result<(), Error> {
+    // Tools with `publish = false` run only in the checkout, and include files from outside their folders.
+    let packages = Metadata::read()?.packages;
+    let unpublished = packages.iter().filter(|it| it.publish.as_ref().is_some_and(Vec::is_empty));
+    let excludes = unpublished.map(|it| format!("--exclude={}", it.name));
+
     // Cargo caches packaged dependencies by target folder and version, so a reused folder would verify stale code.
     let target = temp_folder()?;
-    Cmd::cargo(&["package", "--workspace", "--locked", "--allow-dirty", "--target-dir"]).arg(target.path()).run()
+    let package = Cmd::cargo(&["package", "--workspace", "--locked", "--allow-dirty"]).args(excludes);
+    package.arg("--target-dir").arg(target.path()).run()
 }
 
 fn cargo_install(source: &[&str]) -> Result<(), Error> {

@@ -31,6 +31,8 @@ pub struct Package {
     /// The package's version.
     #[serde(default)]
     pub version: String,
+    /// The registries that the package may be published to, or `None` for any.
+    pub publish: Option<Vec<String>>,
     /// The path of the package's Cargo.toml.
     pub manifest_path: PathBuf,
     /// The package's dependencies of all kinds.

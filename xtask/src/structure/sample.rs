@@ -15,6 +15,7 @@ fn package(name: &str, dependencies: &[&str]) -> Package {
     Package {
         name: name.to_owned(),
         version: "0.1.0".to_owned(),
+        publish: None,
         manifest_path: PathBuf::from(format!("/w/crates/{folder}/Cargo.toml")),
         dependencies: dependencies.iter().map(|name| dependency(name, None)).collect(),
         targets: vec![Target { doctest: true, name: name.to_owned(), kind: vec!["lib".to_owned()] }],
