@@ -51,15 +51,15 @@ impl Stop {
         }
     }
 
-    /// Runs `before` if the shutdown is graceful. A second request interrupts it, which is not an error.
-    pub(crate) async fn run_if_graceful<E>(&mut self, before: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+    /// Runs `before` if the shutdown is graceful. A second request interrupts it.
+    pub(crate) async fn run_if_graceful(&mut self, before: impl Future<Output = ()>) {
         if !self.in_order {
-            return Ok(());
+            return;
         }
 
         tokio::select! {
-            result = before => result,
-            () = self.requested() => Ok(()),
+            () = before => {}
+            () = self.requested() => {}
         }
     }
 }

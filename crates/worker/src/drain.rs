@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use squall_daemon::http::Readiness;
 use squall_types::cluster::{Step, WorkerName};
-use squall_types::codes;
 use squall_types::topology::Topology;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::core::DesiredSlot;
-use crate::error::WorkerError;
 
 /// The longest wait for executors that can restart elsewhere without a loss.
 const RECOVERABLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,21 +36,15 @@ pub(crate) struct Drain {
 
 impl Drain {
     /// Returns once the worker should stop its slots. `settled` completes when the leader has nothing more to move.
-    ///
-    /// # Errors
-    /// Fails if the worker still has the only copy of keyed state at the timeout.
-    pub async fn wait(mut self, settled: impl Future<Output = ()>) -> Result<(), WorkerError> {
+    pub async fn wait(mut self, settled: impl Future<Output = ()>) {
         let started_at = Instant::now();
         let cause = tokio::select! {
             biased;
             () = settled => {
-                if let Some(topologies) = self.unsaved_after(DESIRED_STATE_LAG).await {
-                    tracing::warn!(
-                        code = %codes::STATE_LOST,
-                        "no other worker has room; discarding the keyed state of {topologies}, which has no checkpoints"
-                    );
+                if self.migrates_within(DESIRED_STATE_LAG).await {
+                    return;
                 }
-                return Ok(());
+                "no other worker has room"
             }
             () = sleep(self.timeout.min(RECOVERABLE_TIMEOUT)) => "the migration has not finished",
             () = isolated(self.readiness.clone()) => "no master is reachable",
@@ -60,7 +52,7 @@ impl Drain {
 
         let Some(topologies) = self.unsaved() else {
             tracing::warn!("{cause}; stopping the remaining slots");
-            return Ok(());
+            return;
         };
 
         let remaining = self.timeout.saturating_sub(started_at.elapsed());
@@ -72,20 +64,19 @@ impl Drain {
             );
         }
 
-        // `settled` no longer ends the wait: after an outage, the masters can return before the workers that have room.
-        self.unsaved_after(remaining).await.map_or(Ok(()), |topologies| Err(WorkerError::NotMigrated(topologies)))
+        // `settled` does not end this wait, because a worker that has room may still join or return.
+        self.migrates_within(remaining).await;
     }
 
-    /// Waits up to `limit` for all unsaved state to leave, and lists the topologies whose state has not.
-    async fn unsaved_after(&mut self, limit: Duration) -> Option<String> {
+    /// Waits up to `limit` for all unsaved state to leave. Returns `false` if some remains.
+    async fn migrates_within(&mut self, limit: Duration) -> bool {
         let migrated = self.slots.wait_for(|slots| !slots.values().any(|it| has_unsaved_state(&self.worker, it)));
-        let _ = timeout(limit, migrated).await;
 
-        self.unsaved()
+        matches!(timeout(limit, migrated).await, Ok(Ok(_)))
     }
 
     /// Lists the topologies that would lose state if the worker stopped now.
-    fn unsaved(&self) -> Option<String> {
+    pub fn unsaved(&self) -> Option<String> {
         let slots = self.slots.borrow().clone();
         let unsaved = slots.values().filter(|slot| has_unsaved_state(&self.worker, slot));
         let names: BTreeSet<_> = unsaved.map(|slot| slot.program.topology.to_string()).collect();
@@ -155,8 +146,8 @@ mod tests {
         let started_at = Instant::now();
 
         let waited = async {
-            let result = drain.wait(sleep(Duration::from_secs(30))).await;
-            (started_at.elapsed().as_secs(), result.is_ok())
+            drain.clone().wait(sleep(Duration::from_secs(30))).await;
+            (started_at.elapsed().as_secs(), drain.unsaved().is_none())
         };
         let removed = async {
             sleep(Duration::from_secs(removed_after)).await;

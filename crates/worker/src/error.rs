@@ -52,7 +52,7 @@ pub enum WorkerError {
     /// Slots cannot run as the configured user.
     #[error("{0}")]
     InvalidUser(String),
-    /// A shutdown timed out before the state of these topologies had migrated.
+    /// The worker stopped before the state of these topologies had migrated.
     #[error("the worker stopped before it could migrate the keyed state of {0}")]
     NotMigrated(String),
     /// A background task stopped unexpectedly.
@@ -97,7 +97,8 @@ impl WorkerError {
                 "run the worker as root and set slots.run_as to a local user, or unset slots.run_as"
             }
             Self::NotMigrated(_) => {
-                "look for state-lost in `squall events`; to prevent this, turn on checkpoints or raise drain_timeout"
+                "look for state-lost in `squall events`; to prevent this, turn on checkpoints, or empty the worker with \
+                 `squall drain` before you stop it"
             }
             Self::Part { .. } => "restart the worker, and report this bug with the worker's log",
         }

@@ -134,11 +134,14 @@ impl Node {
         let (stats, stats_receiver) = mpsc::channel(STATS_QUEUE_CAPACITY);
         let (neighbours, neighbours_receiver) = watch::channel(Arc::default());
         let (last_seen, last_seen_receiver) = watch::channel(Arc::default());
-        let (desired_slots, slots) = watch::channel(Arc::default());
+
+        // A shutdown can begin before the event loop has adopted the running slots.
+        let persisted = store.read()?;
+        let (desired_slots, slots) = watch::channel(Arc::new(persisted.wanted));
         let drain = Drain { worker: name.clone(), readiness: is_ready, slots, timeout: config.drain_timeout };
         let prober = Prober::new(&network, secured.probes);
         let advertised = config.advertised(address);
-        let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), store.read()?.masters);
+        let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), persisted.masters);
         let ticket = Ticket::default();
         let meter = Meter::new(store.clone(), status.subscribe(), metrics.clone());
         let link = Link {
@@ -225,26 +228,27 @@ impl Node {
 
     /// Drains the worker: asks the leader to migrate its work and keyed state to other workers, as far as they have
     /// capacity. Returns within `drain_timeout`.
-    ///
-    /// # Errors
-    /// Fails if keyed state without checkpoints is still waiting to migrate. Stopping the worker then loses it.
-    pub async fn retire(&self) -> Result<(), WorkerError> {
+    pub async fn retire(&self) {
         self.retire.cancel();
+        self.stop.run_until_cancelled(self.drain.clone().wait(self.settled.cancelled())).await;
+    }
 
-        tokio::select! {
-            biased;
-            () = self.over() => Ok(()),
-            result = self.drain.clone().wait(self.settled.cancelled()) => result,
-        }
+    /// Returns `true` if stopping the worker now would lose keyed state that has no checkpoints.
+    pub fn has_unsaved_state(&self) -> bool {
+        self.drain.unsaved().is_some()
     }
 
     /// Shuts down gracefully: notifies the masters, drains the slots and stops.
     ///
     /// # Errors
-    /// Returns the error if the worker had already failed.
+    /// Fails if the worker had already failed, or if the shutdown lost keyed state that has no checkpoints.
     pub async fn leave(self) -> Result<(), WorkerError> {
+        let unsaved = self.drain.unsaved();
+
         self.leave.cancel();
-        self.ended().await
+        self.ended().await?;
+
+        unsaved.map_or(Ok(()), |topologies| Err(WorkerError::NotMigrated(topologies)))
     }
 
     /// Waits until the worker stops on its own, which happens only if it fails.

@@ -139,34 +139,85 @@ async fn a_terminated_worker_keeps_its_state_until_the_masters_return() {
 }
 
 #[tokio::test]
-async fn a_terminated_worker_warns_of_state_that_fits_nowhere_else() {
-    let cluster = Whole::start(1, 1);
-    let _oracle = Oracle::submit(&cluster);
-    cluster.running("oracle").await;
+async fn a_terminated_worker_keeps_its_state_until_another_has_room() {
+    let cluster = Whole::start(1, 2);
+    cluster.terminate("worker-2");
+    reaches(&cluster, "worker-left", 1).await;
 
-    cluster.terminate("worker-1");
-    logs(&cluster, "discarding the keyed state of oracle").await;
-    reaches(&cluster, "state-lost", 1).await;
+    let oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+    oracle.makes_progress().await;
+
+    let (mut worker, pid) = restart_first_worker(&cluster, "120s");
+    reaches(&cluster, "worker-registered", 3).await;
+    signal(pid, Signal::TERM);
+    logs(&cluster, "no other worker has room; waiting").await;
+
+    let _other = cluster.start_all_again(&["worker-2".to_owned()]);
+    exits_with(&mut worker, 0).await;
+    oracle.makes_progress().await;
+    has_kept_all(&cluster, &oracle).await;
+}
+
+/// Replaces the daemon of `worker-1` with a child of the test, and returns the child and its pid.
+fn restart_first_worker(cluster: &Whole, drain_timeout: &str) -> (Started, i32) {
+    cluster.kill("worker-1");
+
+    let mut command = cluster.restart_command("worker-1");
+    let child = command.env("SQUALL_DRAIN_TIMEOUT", drain_timeout).spawn().expect("it starts");
+    let pid = child.id().cast_signed();
+    (Started::from(child), pid)
+}
+
+async fn exits_with(worker: &mut Started, code: i32) {
+    let codes = until("the worker's exit", SOON, || std::future::ready(worker.exit_codes().ok_or("it runs"))).await;
+    assert_eq!(codes, [code]);
 }
 
 #[tokio::test]
-async fn a_worker_that_times_out_with_unsaved_state_stops_its_slots_and_fails() {
-    let cluster = Whole::start(1, 1);
-    cluster.kill("worker-1");
-    let child = cluster.restart_command("worker-1").env("SQUALL_DRAIN_TIMEOUT", "1s").spawn().expect("it starts");
-    let pid = child.id().cast_signed();
-    let mut worker = Started::from(child);
-    reaches(&cluster, "worker-registered", 2).await;
+async fn a_worker_that_stops_with_unsaved_state_stops_its_slots_and_fails() {
+    let cases = [("1s", Signal::TERM, None), ("1h", Signal::INT, None), ("1h", Signal::TERM, Some(Signal::TERM))];
 
-    let _oracle = Oracle::submit(&cluster);
+    for (drain_timeout, first, second) in cases {
+        let cluster = Whole::start(1, 1);
+        let (mut worker, pid) = restart_first_worker(&cluster, drain_timeout);
+        reaches(&cluster, "worker-registered", 2).await;
+
+        let _oracle = Oracle::submit(&cluster);
+        cluster.running("oracle").await;
+
+        signal(pid, first);
+        if let Some(second) = second {
+            logs(&cluster, "send SIGTERM again").await;
+            signal(pid, second);
+        }
+
+        exits_with(&mut worker, 1).await;
+        assert!(cluster.processes_on("worker-1").is_empty());
+        logs(&cluster, "error[SQ8013]: the worker stopped before it could migrate the keyed state of oracle").await;
+        reaches(&cluster, "state-lost", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_worker_that_is_terminated_before_it_reaches_a_master_keeps_the_state_of_adopted_slots() {
+    let cluster = Whole::start(1, 2);
+    let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    cluster.kill(&cluster.leader().await);
-    signal(pid, Signal::TERM);
+    oracle.makes_progress().await;
 
-    let codes = until("the worker's exit", SOON, || std::future::ready(worker.exit_codes().ok_or("it runs"))).await;
-    assert_eq!(codes, [1]);
-    assert!(cluster.processes_on("worker-1").is_empty());
-    logs(&cluster, "SQ8013").await;
+    let master = cluster.leader().await;
+    cluster.kill(&master);
+    let (mut worker, pid) = restart_first_worker(&cluster, "120s");
+    until("the worker listens", SOON, || tokio::net::TcpStream::connect(&cluster.member("worker-1").address)).await;
+
+    signal(pid, Signal::TERM);
+    logs(&cluster, "more to migrate the keyed state of oracle").await;
+
+    let _master = cluster.start_all_again(&[master]);
+    exits_with(&mut worker, 0).await;
+    oracle.makes_progress().await;
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]

@@ -39,8 +39,11 @@ pub(super) trait Daemon: Sized {
     async fn ended(self) -> Result<(), CliError>;
 
     /// Moves the daemon's work elsewhere before a shutdown.
-    async fn retire(&self) -> Result<(), CliError> {
-        Ok(())
+    async fn retire(&self) {}
+
+    /// Returns `true` if a shutdown would lose state.
+    fn has_unsaved_state(&self) -> bool {
+        false
     }
 
     /// Shuts the daemon down gracefully.
@@ -110,8 +113,12 @@ impl Daemon for squall_worker::Node {
         Ok(self.ended().await?)
     }
 
-    async fn retire(&self) -> Result<(), CliError> {
-        Ok(self.retire().await?)
+    async fn retire(&self) {
+        self.retire().await;
+    }
+
+    fn has_unsaved_state(&self) -> bool {
+        self.has_unsaved_state()
     }
 
     async fn end(self) -> Result<(), CliError> {
@@ -144,6 +151,7 @@ pub(super) async fn ready<P: Daemon>(
         () = stop.requested() => true,
     };
     if asked {
+        retire_before_ready(&daemon, stop).await;
         daemon.end().await?;
         return Ok(None);
     }
@@ -155,6 +163,13 @@ pub(super) async fn ready<P: Daemon>(
     Ok(Some((daemon, ready)))
 }
 
+/// Migrates the state of a daemon that is not ready yet. A worker has state then if it has adopted running slots.
+pub(super) async fn retire_before_ready(daemon: &impl Daemon, stop: &mut Stop) {
+    if daemon.has_unsaved_state() {
+        stop.run_if_graceful(daemon.retire()).await;
+    }
+}
+
 /// Runs a daemon until a shutdown is requested or it stops by itself.
 pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCode, CliError> {
     tokio::select! {
@@ -163,9 +178,8 @@ pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCod
             Ok(ExitCode::FAILURE)
         }
         () = stop.requested() => {
-            let drained = stop.run_if_graceful(daemon.retire()).await;
+            stop.run_if_graceful(daemon.retire()).await;
             daemon.end().await?;
-            drained?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -130,9 +130,8 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     tokio::select! {
         ((), ()) = async { tokio::join!(master.ready(), worker.ready()) } => {}
         () = stop.requested() => {
-            worker.leave().await?;
-            master.shutdown().await?;
-            return Ok(ExitCode::SUCCESS);
+            lifecycle::retire_before_ready(&worker, &mut stop).await;
+            return shut_down(worker, master).await;
         }
     }
     let is_well = |readiness: &Readiness| !matches!(readiness, Readiness::Failed { .. });
@@ -150,14 +149,21 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
         () = master.over() => master.ended().await?,
         () = worker.over() => worker.ended().await?,
         () = stop.requested() => {
-            let drained = stop.run_if_graceful(worker.retire()).await;
-            worker.leave().await?;
-            master.shutdown().await?;
-            drained?;
-            return Ok(ExitCode::SUCCESS);
+            stop.run_if_graceful(worker.retire()).await;
+            return shut_down(worker, master).await;
         }
     }
     Ok(ExitCode::FAILURE)
+}
+
+/// Stops both roles. The master hands over its leadership even if the worker reports an error.
+async fn shut_down(worker: squall_worker::Node, master: squall_master::Node) -> Result<ExitCode, CliError> {
+    let left = worker.leave().await;
+    let stopped = master.shutdown().await;
+
+    left?;
+    stopped?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the common ancestor of both folders.

@@ -125,7 +125,12 @@ async fn serve(
         () = worker.over() => true,
         () = stop.requested() => false,
     };
-    worker.leave().await?;
+
+    match worker.leave().await {
+        // Stopping a local cluster ends its topologies' runs, as stopping `squall run` does, so it is not a failure.
+        Err(error @ squall_worker::WorkerError::NotMigrated(_)) => eprintln!("warning[{}]: {error}", error.code()),
+        left => left?,
+    }
     master.shutdown().await?;
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
