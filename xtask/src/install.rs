@@ -48,6 +48,9 @@ pub fn package() -> Result<(), Error> {
     // Cargo caches packaged dependencies by target folder and version, so a reused folder would verify stale code.
     let target = temp_folder()?;
     let package = Cmd::cargo(&["package", "--workspace", "--locked", "--allow-dirty"]).args(excludes);
+
+    // A package does not inherit the workspace's profiles, and nothing uses the results of these builds.
+    let package = package.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
     package.arg("--target-dir").arg(target.path()).run()
 }
 
