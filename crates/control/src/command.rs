@@ -170,7 +170,7 @@ pub enum Command {
     Autoscale(Autoscale),
     /// Applies an autoscaling decision. Proposed by the leader.
     Scale(Box<Scale>),
-    /// Changes secrets, runtimes, nodes, or the settings of a topology's processes.
+    /// Changes secrets, runtimes, nodes, the addresses of slots, or the settings of a topology's processes.
     Registry(Box<RegistryCommand>),
 }
 

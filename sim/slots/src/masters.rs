@@ -107,7 +107,9 @@ impl Masters {
 
     /// Returns `true` if the leader knows where to probe a slot's process.
     pub fn knows_address(&self, slot: &SlotId) -> bool {
-        self.term.as_ref().is_some_and(|(leader, _)| leader.reports().address(&slot.worker, slot.number).is_some())
+        let Some((leader, _)) = &self.term else { return false };
+
+        leader.reports().address(&slot.worker, slot.number).is_some() || self.state().slot_address(slot).is_some()
     }
 
     /// Gives the leader a worker's health issues, and the new metrics of its slots.

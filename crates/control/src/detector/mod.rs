@@ -145,6 +145,13 @@ pub enum Effect {
         /// The liveness change.
         liveness_change: LivenessChange,
     },
+    /// Record the loss of a slot's process on a worker that is not dead.
+    SlotLost {
+        /// The worker.
+        worker: WorkerName,
+        /// The slot's number.
+        number: u16,
+    },
     /// Quarantine a flapping worker.
     Quarantine {
         /// The worker.
@@ -163,6 +170,8 @@ pub struct Known {
     pub incarnation: WorkerIncarnation,
     /// The number of consecutive quarantines.
     pub strikes: u32,
+    /// The worker's slots that can be probed.
+    pub slots: BTreeSet<u16>,
 }
 
 /// Statistics on the detector's own stalls.
@@ -363,6 +372,8 @@ impl Detector {
                 incarnation,
                 liveness_change,
             }));
+            let newly_lost = monitor.lost().difference(&lost);
+            effects.extend(newly_lost.map(|&number| Effect::SlotLost { worker: name.clone(), number }));
             if previous_status != monitor.status() || lost != *monitor.lost() {
                 effects.push(Effect::Changed(name.clone()));
             }

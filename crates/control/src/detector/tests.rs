@@ -43,8 +43,9 @@ impl World {
     /// Creates the state just after an election, before any heartbeat.
     fn elected(count: usize) -> Self {
         let names: Vec<_> = (0..count).map(|number| name(&format!("w{number}"))).collect();
-        let known =
-            |worker: &WorkerName| (worker.clone(), Known { incarnation: WorkerIncarnation::new(1), strikes: 0 });
+        let known = |worker: &WorkerName| {
+            (worker.clone(), Known { incarnation: WorkerIncarnation::new(1), strikes: 0, slots: BTreeSet::new() })
+        };
         let detector = Detector::new(Settings::default(), Duration::ZERO, names.iter().map(known));
         let machine = Machine { daemon: true, slots: true, masters: true, incarnation: 1 };
         Self {
@@ -400,7 +401,7 @@ fn heartbeats_from_a_stale_incarnation_are_ignored() {
 #[test]
 fn a_registered_worker_without_heartbeats_gets_a_lease() {
     let mut world = World::new(2);
-    let known = Known { incarnation: WorkerIncarnation::new(1), strikes: 0 };
+    let known = Known { incarnation: WorkerIncarnation::new(1), strikes: 0, slots: BTreeSet::new() };
     let machine = Machine { daemon: false, slots: false, masters: true, incarnation: 1 };
     world.machines.insert(name("w9"), machine);
     world.send(Event::Registered(name("w9"), known));

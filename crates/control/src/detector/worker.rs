@@ -98,14 +98,14 @@ pub(super) struct MonitoredWorker {
 
 impl MonitoredWorker {
     pub fn new(now: Duration, incarnation: WorkerIncarnation, slots: BTreeSet<u16>) -> Self {
-        let known = Known { incarnation, strikes: 0 };
-        Self { slots, leased: false, ..Self::leased(now, &known) }
+        let known = Known { incarnation, strikes: 0, slots };
+        Self { leased: false, ..Self::leased(now, &known) }
     }
 
-    pub const fn leased(now: Duration, known: &Known) -> Self {
+    pub fn leased(now: Duration, known: &Known) -> Self {
         Self {
             incarnation: known.incarnation,
-            slots: BTreeSet::new(),
+            slots: known.slots.clone(),
             last_heartbeat: now,
             leased: true,
             witnessed: None,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_types::cluster::{WorkerIncarnation, WorkerName};
+use squall_types::cluster::{Fingerprint, SlotId, WorkerIncarnation, WorkerName};
 
 use super::protocol::{Action, Context, Probe, Settings, TICK, Witnessed};
 use super::reports::{SlotReport, SlotReports, SlotState};
@@ -30,7 +30,7 @@ impl Liveness {
     pub fn new(state: &State, settings: Settings) -> Self {
         let settings =
             detector::Settings { heartbeat: settings.heartbeat, dead_after: settings.dead_after, tick: TICK };
-        let known = state.workers().iter().map(|(name, worker)| (name.clone(), known(worker)));
+        let known = state.workers().iter().map(|(name, worker)| (name.clone(), known(state, name, worker)));
         Self {
             detector: Detector::new(settings, Duration::ZERO, known),
             incarnations: BTreeMap::new(),
@@ -86,7 +86,8 @@ impl Liveness {
     /// were removed from the cluster.
     pub fn tick(&mut self, cx: Context<'_>) -> Vec<WorkerName> {
         let new = cx.state.workers().iter().filter(|(name, _)| self.detector.status(name).is_none());
-        let new: Vec<_> = new.map(|(name, worker)| Event::Registered(name.clone(), known(worker))).collect();
+        let new: Vec<_> =
+            new.map(|(name, worker)| Event::Registered(name.clone(), known(cx.state, name, worker))).collect();
         let removed: Vec<_> = self.detector.workers().filter(|name| cx.state.worker(name).is_none()).cloned().collect();
         new.into_iter().for_each(|event| self.detect(cx.now, event));
         for worker in &removed {
@@ -111,7 +112,7 @@ impl Liveness {
                 Effect::Probe { id, by, worker, target, within } => {
                     let target = match target {
                         Target::Daemon => cx.state.worker(&worker).map(|it| (it.registration.address.as_str(), None)),
-                        Target::Slot(number) => reports.address(&worker, number),
+                        Target::Slot(number) => slot_address(cx.state, reports, &SlotId { worker, number }),
                     };
                     if let Some((address, certificate)) = target.filter(|(address, _)| !address.is_empty()) {
                         let address = address.to_owned();
@@ -124,6 +125,10 @@ impl Liveness {
                     }
                     let record = WorkerRecord { worker, incarnation, liveness_change };
                     actions.push(Action::Record(Command::RecordWorkers(vec![record])));
+                }
+                Effect::SlotLost { worker, number } => {
+                    let loss = losses::of_process(cx.state, &SlotId { worker, number }, reports);
+                    actions.extend(loss.map(Action::Record));
                 }
                 Effect::Quarantine { worker, lasting, strikes } => {
                     let until = Some(cx.cluster_time.plus(lasting));
@@ -173,8 +178,22 @@ impl Liveness {
     }
 }
 
-fn known(worker: &Worker) -> Known {
+/// Returns a slot's reported address or, if its daemon has not reported to this leader, the recorded one.
+fn slot_address<'a>(
+    state: &'a State,
+    reports: &'a SlotReports,
+    slot: &SlotId,
+) -> Option<(&'a str, Option<Fingerprint>)> {
+    let recorded = || state.slot_address(slot).map(|it| (it.address.as_str(), it.certificate));
+
+    reports.address(&slot.worker, slot.number).or_else(recorded)
+}
+
+fn known(state: &State, name: &WorkerName, worker: &Worker) -> Known {
+    let slots = state.slots_on(name).filter(|(slot, _)| state.slot_address(slot).is_some());
+
     Known {
+        slots: slots.map(|(slot, _)| slot.number).collect(),
         incarnation: worker.registration.incarnation,
         strikes: worker.quarantine.map_or(0, |quarantine| quarantine.strikes),
     }

@@ -16,10 +16,16 @@ pub fn of_slot(state: &State, slot: &SlotId, name: &TopologyName, reports: &Slot
     loss(topology, slot, assigned.chain(leaving))
 }
 
+/// Like [`of_slot`], for the topology that holds the slot. Returns `None` if its process has never run.
+pub(super) fn of_process(state: &State, slot: &SlotId, reports: &SlotReports) -> Option<Command> {
+    let name = state.slots().get(slot).filter(|name| !reports.has_never_run(slot, name))?;
+
+    of_slot(state, slot, name, reports)
+}
+
 /// Returns the commands that record the loss of all processes on a worker.
 pub(super) fn of_worker(state: &State, worker: &WorkerName, reports: &SlotReports) -> Vec<Command> {
-    let started = state.slots_on(worker).filter(|(slot, topology)| !reports.has_never_run(slot, topology));
-    started.filter_map(|(slot, topology)| of_slot(state, slot, topology, reports)).collect()
+    state.slots_on(worker).filter_map(|(slot, _)| of_process(state, slot, reports)).collect()
 }
 
 /// Returns the commands that record lost state when a migration ends before the selected source slots have transferred

@@ -165,6 +165,7 @@ impl Leader {
     fn on_reports(&mut self, cx: Context<'_>, worker: &WorkerName, slots: &[SlotReport], actions: &mut Vec<Action>) {
         let restarted = self.reports.restarted(cx.state, worker, slots);
         let unrecorded = self.reports.unrecorded(cx.state, worker, slots);
+        let addresses = self.reports.unrecorded_addresses(cx.state, worker, slots);
         for topology in self.reports.update(worker, slots) {
             self.notifier.notify_topology(cx.now, &topology);
         }
@@ -172,7 +173,7 @@ impl Leader {
         self.reports.release(worker, cx.state);
         self.notifier.reported(cx.state, worker, &self.reports);
         let lost = restarted.iter().filter_map(|(slot, name)| losses::of_slot(cx.state, slot, name, &self.reports));
-        actions.extend(lost.chain(unrecorded).map(Action::Record));
+        actions.extend(lost.chain(unrecorded).chain(addresses).map(Action::Record));
     }
 
     fn workers_for_planning(&self, cx: Context<'_>) -> Workers {

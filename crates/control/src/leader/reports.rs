@@ -6,7 +6,8 @@ use squall_types::cluster::{
     AssignmentVersion, Fingerprint, Revision, SlotId, SlotIncarnation, TopologyName, TopologyVersion, WorkerName,
 };
 
-use crate::{Command, Deployed, State, Supported};
+use crate::registry::{RegistryCommand, SlotAddress};
+use crate::{Command, Deployed, Line, State, Supported};
 
 /// The state of a slot's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -189,6 +190,36 @@ impl SlotReports {
             .collect()
     }
 
+    /// Returns the command that records the addresses of newly running slots, if the state lacks any of them. Call this
+    /// before [`update`](Self::update).
+    pub(super) fn unrecorded_addresses(
+        &self,
+        state: &State,
+        worker: &WorkerName,
+        reports: &[SlotReport],
+    ) -> Option<Command> {
+        if state.level() < Supported::REGISTRY {
+            return None;
+        }
+
+        let unrecorded = |report: &SlotReport| {
+            let slot = report.slot(worker);
+
+            // The first report proposes the address. Later ones can arrive before that command is applied.
+            if self.at(&slot).is_some_and(|last| last.is_running() && last.is_same_process(report)) {
+                return None;
+            }
+
+            let address = SlotAddress { address: Line::new(&report.address).ok()?, certificate: report.certificate };
+            let is_new = state.slots().contains_key(&slot) && state.slot_address(&slot) != Some(&address);
+            is_new.then_some((slot, address))
+        };
+        let running = reports.iter().filter(|report| report.is_running() && !report.address.is_empty());
+        let addresses: BTreeMap<_, _> = running.filter_map(unrecorded).collect();
+
+        (!addresses.is_empty()).then(|| RegistryCommand::RecordSlotAddresses(addresses).into())
+    }
+
     /// Replaces all reports of a worker. Returns the topologies in which a slot has a new address or incarnation.
     pub fn update(&mut self, worker: &WorkerName, reports: &[SlotReport]) -> BTreeSet<TopologyName> {
         let new: BTreeMap<u16, SlotReport> = reports.iter().map(|it| (it.number, it.clone())).collect();
@@ -250,7 +281,7 @@ impl SlotReports {
         reports.map(move |report| (report.slot(worker), report))
     }
 
-    /// Returns the address and certificate of a slot's process.
+    /// Returns the address and certificate that a slot has reported to this leader.
     pub fn address(&self, worker: &WorkerName, number: u16) -> Option<(&str, Option<Fingerprint>)> {
         let report = self.workers.get(worker)?.reports.get(&number).filter(|report| !report.address.is_empty())?;
         Some((&report.address, report.certificate))

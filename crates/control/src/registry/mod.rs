@@ -1,5 +1,5 @@
-//! The types of the registry: secrets, runtimes, admitted nodes, the restarts and log levels of topologies, and the
-//! checkpoints of killed ones.
+//! The types of the registry: secrets, runtimes, admitted nodes, the addresses of slots, the restarts and log levels of
+//! topologies, and the checkpoints of killed ones.
 //!
 //! All of them are stored with postcard. Add variants only at the end, and never change their fields.
 
@@ -10,6 +10,6 @@ mod refusal;
 pub use event::RegistryEvent;
 pub use model::{
     Admission, Controls, Daemons, Deletion, InvalidLogLevel, JoinToken, KilledCheckpoint, LogLevel, Node,
-    RegistryCommand, Runtime, SecretKeyId, StoredSecret,
+    RegistryCommand, Runtime, SecretKeyId, SlotAddress, StoredSecret,
 };
 pub use refusal::RegistryRefusal;

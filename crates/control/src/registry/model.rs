@@ -1,12 +1,12 @@
 //! The commands and records of the registry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, TopologyName, UnixMillis, WorkerName};
+use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, SlotId, TopologyName, UnixMillis, WorkerName};
 
 use crate::line::Line;
 use crate::token::SecretHash;
@@ -43,6 +43,17 @@ pub enum RegistryCommand {
     RevokeNode(WorkerName, Daemons),
     /// Deletes the checkpoint of a killed topology, given its lineage. Does nothing if it is already gone.
     DeleteKilledCheckpoint(u64, Deletion),
+    /// Records the addresses of slots that have started to run. Proposed by the leader.
+    RecordSlotAddresses(BTreeMap<SlotId, SlotAddress>),
+}
+
+/// The address at which a slot's process answers probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotAddress {
+    /// The host and port.
+    pub address: Line,
+    /// The process's certificate, if it uses TLS.
+    pub certificate: Option<Fingerprint>,
 }
 
 /// The last checkpoint of a killed topology.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use squall_types::cluster::{BlobId, Fingerprint, SecretName, TopologyName, WorkerName};
+use squall_types::cluster::{BlobId, Fingerprint, SecretName, SlotId, TopologyName, WorkerName};
 
 use super::{CommandResult, Reply, State};
 use crate::registry::{
     Controls, JoinToken, KilledCheckpoint, LogLevel, Node, RegistryCommand, RegistryEvent, Runtime, SecretKeyId,
-    StoredSecret,
+    SlotAddress, StoredSecret,
 };
 use crate::{EventKind, Refusal, SecretHash, Step};
 
@@ -25,6 +25,8 @@ pub(crate) struct Registry {
     pub(super) revoked_keys: BTreeSet<Fingerprint>,
     /// Oldest first.
     pub(super) killed: Vec<KilledCheckpoint>,
+    /// Lets a new leader probe the slots of a worker whose daemon is down.
+    pub(super) slot_addresses: BTreeMap<SlotId, SlotAddress>,
 }
 
 /// The events of an accepted command.
@@ -53,6 +55,11 @@ impl State {
         self.registry.controls.get(name).copied().unwrap_or_default()
     }
 
+    /// Returns the address of the last process that ran in a slot, or `None` if the slot is free or has not run.
+    pub fn slot_address(&self, slot: &SlotId) -> Option<&SlotAddress> {
+        self.registry.slot_addresses.get(slot).filter(|_| self.slots.contains_key(slot))
+    }
+
     pub(super) fn change_registry(&mut self, command: &RegistryCommand) -> CommandResult {
         let events = match command {
             RegistryCommand::UseSecretKey(key) => self.use_secret_key(*key),
@@ -72,6 +79,10 @@ impl State {
             RegistryCommand::DeleteKilledCheckpoint(lineage, reason) => {
                 Ok(self.delete_killed_checkpoint(*lineage, *reason))
             }
+            RegistryCommand::RecordSlotAddresses(addresses) => {
+                self.record_slot_addresses(addresses);
+                Ok(Vec::new())
+            }
         }?;
 
         Ok((Reply::Done, events.into_iter().map(|event| EventKind::Registry(Box::new(event))).collect()))
@@ -83,6 +94,11 @@ impl State {
         // Clients wait until the workers have applied the topology's revision.
         self.topologies.entry(name.clone()).and_modify(|topology| topology.revision = self.revision);
         RegistryEvent::Restarted(name.clone(), secret)
+    }
+
+    fn record_slot_addresses(&mut self, addresses: &BTreeMap<SlotId, SlotAddress>) {
+        self.registry.slot_addresses.extend(addresses.clone());
+        self.registry.slot_addresses.retain(|slot, _| self.slots.contains_key(slot));
     }
 
     fn set_log_level(&mut self, name: &TopologyName, level: Option<LogLevel>) -> Applied {

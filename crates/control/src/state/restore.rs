@@ -27,6 +27,7 @@ impl State {
         self.workers.clear();
         self.registry.nodes.clear();
         self.registry.join_tokens.clear();
+        self.registry.slot_addresses.clear();
 
         self.changes.clear();
         self.end_upgrades();

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use squall_control::registry::{
-    Admission, Daemons, JoinToken, LogLevel, Node, RegistryCommand, RegistryRefusal, Runtime, SecretKeyId,
+    Admission, Daemons, JoinToken, LogLevel, Node, RegistryCommand, RegistryRefusal, Runtime, SecretKeyId, SlotAddress,
 };
 use squall_control::{Command, Line, Refusal, SecretHash, State, Submit, Supported};
 use squall_types::cluster::{Fingerprint, UnixMillis};
 
-use crate::common::{Log, blob, name, register, store, submission, words, worker};
+use crate::common::{Log, blob, name, register, slot, store, submission, words, worker};
 
 const KEY: SecretKeyId = SecretKeyId(7);
 
@@ -54,7 +54,34 @@ pub fn samples() -> Vec<Command> {
         join(1, "w", 1, None),
         RegistryCommand::RevokeNode(worker("w"), Daemons::Both).into(),
         RegistryCommand::DeleteKilledCheckpoint(7, squall_control::registry::Deletion::Expired).into(),
+        record_address("w", "w:7501"),
     ]
+}
+
+fn record_address(worker: &str, address: &str) -> Command {
+    let certificate = Some(Fingerprint::from_bytes([7; 32]));
+    let address = SlotAddress { address: address.parse().unwrap(), certificate };
+
+    RegistryCommand::RecordSlotAddresses([(slot(worker, 0), address)].into()).into()
+}
+
+#[test]
+fn a_slots_address_lasts_while_the_slot_is_assigned() {
+    let address = |log: &Log, worker| log.state.slot_address(&slot(worker, 0)).map(|it| it.address.to_string());
+    let mut log = Log::at_level(9);
+    log.done(crate::common::register("w1", 1, 4));
+    log.done(crate::common::register("w2", 1, 4));
+    log.done(crate::common::submit("words"));
+    log.assign("words", &[slot("w1", 0)]).reply.unwrap();
+
+    log.done(record_address("w1", "w1:1"));
+    log.done(record_address("w1", "w1:2"));
+    log.done(record_address("w2", "w2:1"));
+    assert_eq!(address(&log, "w1").as_deref(), Some("w1:2"));
+    assert_eq!(State::decode(&log.state.encode(), Supported::newest()).unwrap(), log.state);
+
+    log.assign("words", &[slot("w2", 0)]).reply.unwrap();
+    assert_eq!([address(&log, "w1"), address(&log, "w2")], [None, None]);
 }
 
 #[test]

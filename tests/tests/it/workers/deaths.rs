@@ -115,6 +115,23 @@ async fn is_made_good(cluster: &Whole, lost: &str) {
 }
 
 #[tokio::test]
+async fn slots_outlive_a_daemon_that_dies_with_the_leader() {
+    let (cluster, oracle, masters) = with_a_leader().await;
+    let before = cluster.running("oracle").await;
+    let worker = on(&before, "worker-2").worker;
+
+    cluster.kill(&masters[0]);
+    cluster.kill(&worker);
+    super::guard::is(&cluster, &worker, "cut-off").await;
+    oracle.makes_progress().await;
+
+    let _daemon = cluster.start_all_again(&[worker]);
+    cluster.slots_that("the same processes", "oracle", |slots| *slots == before).await;
+    oracle.makes_progress().await;
+    oracle.is_whole().await;
+}
+
+#[tokio::test]
 async fn the_cluster_recovers_when_the_leaders_node_dies() {
     let (cluster, oracle, masters) = with_a_leader().await;
     kill_both(&cluster, &masters[0], "worker-2");

@@ -65,6 +65,8 @@ struct Cluster {
     elected_at: Duration,
     /// The live workers.
     workers: BTreeMap<WorkerName, FakeWorker>,
+    /// The addresses of the slots that still run although their daemon is down.
+    orphans: BTreeSet<String>,
     /// The silent neighbours that each worker reports.
     witnessed: BTreeMap<WorkerName, Vec<Witnessed>>,
     assessment: Assessment,
@@ -96,6 +98,7 @@ impl Cluster {
             now: Duration::ZERO,
             elected_at: Duration::ZERO,
             workers: BTreeMap::new(),
+            orphans: BTreeSet::new(),
             witnessed: BTreeMap::new(),
             assessment: Assessment {
                 verdict: Verdict::Passed,
@@ -145,6 +148,12 @@ impl Cluster {
         let incarnation = self.history.state.workers()[&worker].registration.incarnation;
         let slots = self.workers.get_mut(&worker).unwrap().reports(&worker, self.has_input_ended);
         Event::Connected { worker, incarnation, slots, witnessed: Vec::new() }
+    }
+
+    /// Kills a worker's daemon. Its processes keep running.
+    fn kill_daemon(&mut self, worker: &WorkerName) {
+        let daemon = self.workers.remove(worker).unwrap();
+        self.orphans.extend(daemon.slots.into_values().map(|slot| slot.address));
     }
 
     /// Replaces the leader, and reconnects all live workers.
@@ -201,7 +210,8 @@ impl Cluster {
             Action::Probe(Probe { id, by, address, .. }) => {
                 let is_delivered = matches!(&by, Prober::Leader)
                     || matches!(&by, Prober::Worker(name) if self.workers.contains_key(name));
-                let answered = self.workers.contains_key(&worker(address.split(':').next()?));
+                let answered =
+                    self.workers.contains_key(&worker(address.split(':').next()?)) || self.orphans.contains(&address);
                 return is_delivered.then_some(Event::Probed { id, answered });
             }
             Action::Forget(worker) => self.forgotten.push(worker),

@@ -55,6 +55,58 @@ fn a_dead_workers_executors_fail_over_and_the_loss_is_recorded_once() {
 }
 
 #[test]
+fn slots_keep_their_executors_if_their_daemon_dies_with_the_leader() {
+    let mut cluster = Cluster::running(&["w1", "w2"]);
+    let slots = cluster.slots("words");
+
+    cluster.kill_daemon(&cluster.bolt_slot().worker);
+    cluster.elect();
+    cluster.run_for(20);
+    assert_eq!((cluster.slots("words"), cluster.losses()), (slots.clone(), 0));
+
+    cluster.orphans.clear();
+    cluster.run_for(5);
+    assert_ne!(cluster.slots("words"), slots);
+    assert_eq!(cluster.losses(), 1);
+}
+
+#[test]
+fn the_loss_of_one_slot_is_recorded_while_its_daemon_is_down() {
+    for has_election in [false, true] {
+        let mut cluster = Cluster::running(&["w1"]);
+        cluster.history.submits("other", None);
+        cluster.run_for(1);
+        cluster.join("w2", 4, &[]);
+        let lost = cluster.bolt_slot();
+        let others = cluster.slots("other");
+
+        cluster.kill_daemon(&worker("w1"));
+        assert!(cluster.orphans.remove(&format!("w1:{}", lost.number)));
+        if has_election {
+            cluster.elect();
+        }
+        cluster.run_for(20);
+
+        assert_eq!(cluster.bolt_slot().worker, worker("w2"));
+        assert_eq!(cluster.slots("other"), others);
+        assert_eq!(cluster.losses(), 1);
+    }
+}
+
+#[test]
+fn a_slots_address_is_recorded_once() {
+    let mut cluster = Cluster::running(&["w1"]);
+    let slot = cluster.bolt_slot();
+    let revision = cluster.history.state.revision();
+
+    cluster.elect();
+    cluster.run_for(5);
+
+    assert_eq!(cluster.history.state.slot_address(&slot).unwrap().address.as_str(), format!("w1:{}", slot.number));
+    assert_eq!(cluster.history.state.revision(), revision);
+}
+
+#[test]
 fn a_process_that_restarts_between_two_terms_is_recorded_as_a_loss() {
     let mut cluster = Cluster::running(&["w1"]);
     cluster.elect();
