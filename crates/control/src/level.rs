@@ -26,6 +26,9 @@ impl Supported {
     /// The first level at which the leader moves stuck topologies.
     pub const HEALING: FeatureLevel = FeatureLevel::new(9);
 
+    /// The first level at which a plan for several topologies keeps the recorded incarnations of all their slots.
+    pub const PRUNES_AFTER_PLAN: FeatureLevel = FeatureLevel::new(9);
+
     /// The first level at which masters compare the layouts of keyed state.
     pub const STATE_LAYOUTS: FeatureLevel = FeatureLevel::new(9);
     /// Updates match components by their stored names instead of their IDs.

@@ -25,6 +25,9 @@ impl State {
         )?;
         self.free_slots(assign);
         let taken = assign.assignments.iter().flat_map(|(name, it)| self.apply_assignment(name, it, assign)).collect();
+        if self.level >= Supported::PRUNES_AFTER_PLAN {
+            self.prune_incarnations();
+        }
         Ok((Reply::Done, taken))
     }
 
@@ -98,6 +101,11 @@ impl State {
             &had,
             before.map_or_else(BTreeSet::new, |before| slots_losing_executors(&before, assignment)),
         );
+        // This also forgets the incarnations of the plan's later topologies, whose slots are still free. Older masters
+        // do that, and all masters must have the same state.
+        if self.level < Supported::PRUNES_AFTER_PLAN {
+            self.prune_incarnations();
+        }
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
         event_kinds.push(EventKind::TopologyAssigned {
             name: name.clone(),

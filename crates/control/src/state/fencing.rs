@@ -85,7 +85,6 @@ impl State {
         if !resets.is_empty() {
             self.slot_history.reset_by.insert(name.clone(), resets);
         }
-        self.prune_incarnations();
     }
 
     /// Returns the last incarnation that ran a topology version in a slot, or `None` if none has since the topology got
@@ -118,7 +117,7 @@ impl State {
 
     /// Forgets the incarnations of slots that are free or have changed owner, so that a later process there does not
     /// appear to have lost state.
-    fn prune_incarnations(&mut self) {
+    pub(super) fn prune_incarnations(&mut self) {
         let Self { slot_history, slots, .. } = self;
         slot_history.incarnations.retain(|slot, last| slots.get(slot) == Some(&last.name));
     }

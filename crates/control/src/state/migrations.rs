@@ -136,6 +136,7 @@ impl State {
         self.claim_slots(name);
         // A migration transfers state, so no slot loses any.
         self.record_slot_resets(name, &had, BTreeSet::new());
+        self.prune_incarnations();
         Some(EventKind::TopologyMoving { name: name.clone(), version, executors: moved, to })
     }
 

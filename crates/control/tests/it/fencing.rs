@@ -75,6 +75,25 @@ fn a_slots_last_incarnation_is_kept_while_the_topology_owns_the_slot() {
 }
 
 #[test]
+fn a_plan_for_several_topologies_keeps_their_incarnations_from_level_9() {
+    for (level, is_kept) in [(8, false), (9, true)] {
+        let mut log = placed(level);
+        log.done(submit("other"));
+        let version = TopologyVersion::new(1);
+        let incarnations = BTreeMap::from([(slot("w1", 0), SlotIncarnation::new(7))]);
+        log.done(Command::RecordIncarnations { name: name("words"), version, incarnations });
+
+        let assignments = BTreeMap::from([
+            (name("other"), next_assignment(log.deployed("other"), &[slot("w3", 1)])),
+            (name("words"), next_assignment(log.deployed("words"), &at(&["w1", "w3"]))),
+        ]);
+        log.done(Command::Assign(Assign { planned_at: Revision::new(1), assignments }));
+
+        assert_eq!(log.state.running_incarnation(&name("words"), version, &slot("w1", 0)).is_some(), is_kept);
+    }
+}
+
+#[test]
 fn slot_history_round_trips_and_is_removed_with_the_topology() {
     let mut log = placed(5);
     log.assign("words", &at(&["w3", "w2"])).reply.unwrap();
