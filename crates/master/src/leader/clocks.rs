@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use squall_control::{Command, Supported};
+use squall_control::{Audit, Command, Supported};
 use squall_proto::v1;
 use squall_types::cluster::{MasterName, UnixMillis, WorkerName};
 use squall_types::{codes, duration};
@@ -15,7 +15,7 @@ use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 use crate::api::fault::Answer;
-use crate::core::Core;
+use crate::core::{Core, ProposalMeta};
 use crate::health::issues::amber;
 
 /// The largest difference at which two clocks agree. It is far above any network delay, and far below the lifetime of
@@ -102,18 +102,39 @@ impl Core {
         median(self.master_clocks().into_iter().map(|(_, time)| time).collect(), self.cluster_time())
     }
 
+    /// Returns `true` if enough clocks agree with `now`. `client` is the time in a caller's request id.
+    fn confirms(&self, now: UnixMillis, client: Option<UnixMillis>) -> bool {
+        let agreeing = self.master_clocks().into_iter().filter(|(_, time)| agree(*time, now)).count();
+        let has_witness = client.is_some_and(|time| agree(time, now))
+            || !self.shared.clocks.workers.current(|time| agree(time, now)).is_empty();
+
+        is_confirmed(agreeing, self.read().members().len(), has_witness)
+    }
+
+    /// Returns metadata for one of the leader's commands.
+    ///
+    /// After an outage of all masters, the cluster time lags until a client's command makes it jump. That jump would
+    /// expire the warning about a loss of state, so a loss is stamped with the wall time if other clocks confirm it.
+    pub(super) fn metadata_for(&self, command: &Command) -> ProposalMeta {
+        if matches!(command, Command::Audit(Audit::StateLost { .. })) {
+            let now = self.wall_time();
+            if now.since(self.cluster_time()) > MAX_SKEW && self.confirms(now, None) {
+                return ProposalMeta { request: self.own_request(now), at: None, ..self.own() };
+            }
+        }
+
+        self.own()
+    }
+
     /// Returns the time to rewind to, if the cluster time is ahead of a confirmed wall time.
     fn rewind_target(&self, client: Option<UnixMillis>) -> Option<UnixMillis> {
         let now = self.wall_time();
         if self.cluster_time().since(now) <= MAX_SKEW {
             return None;
         }
-        let agreeing = self.master_clocks().into_iter().filter(|(_, time)| agree(*time, now)).count();
-        let has_witness = client.is_some_and(|time| agree(time, now))
-            || !self.shared.clocks.workers.current(|time| agree(time, now)).is_empty();
-        let state = self.read();
-        (state.level() >= Supported::CLOCK_REWIND && is_confirmed(agreeing, state.members().len(), has_witness))
-            .then_some(now)
+
+        let can_rewind = self.read().level() >= Supported::CLOCK_REWIND;
+        (can_rewind && self.confirms(now, client)).then_some(now)
     }
 
     /// Rewinds the cluster time if a wrong clock has moved it ahead. `client` is the time in a caller's request id.

@@ -13,7 +13,7 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
     let mut succeeded = true;
     for sequence in sequences {
         for (index, command) in sequence.into_iter().enumerate() {
-            let Err(fault) = core.decide(core.own(), command).await else { continue };
+            let Err(fault) = core.decide(core.metadata_for(&command), command).await else { continue };
             let (code, cause) = (fault.code(), &fault.failure().cause);
             match job {
                 Job::Finish => {
@@ -33,7 +33,7 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
 /// Commits the leader's observations in order, so that the shell never waits for Raft.
 pub(super) async fn record(core: Arc<Core>, mut commands: mpsc::Receiver<Command>) {
     while let Some(command) = commands.recv().await {
-        if let Err(fault) = core.decide(core.own(), command).await {
+        if let Err(fault) = core.decide(core.metadata_for(&command), command).await {
             tracing::warn!(code = %fault.code(), "cannot record a worker's status change: {}", fault.failure().cause);
         }
     }

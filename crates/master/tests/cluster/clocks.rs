@@ -123,6 +123,29 @@ async fn changes_work_again_after_a_master_and_its_client_were_a_day_ahead() {
 }
 
 #[tokio::test]
+async fn a_loss_of_state_after_an_outage_is_still_reported_after_the_next_change() {
+    let disk = tempfile::tempdir().unwrap();
+    let master = start(&disk, Duration::ZERO).await;
+    submit(&master, "words", 1).await.unwrap();
+    within(master.node.shutdown()).await.unwrap();
+
+    // All clocks have advanced by a day when the master returns.
+    let clock = Ahead(Arc::new(AtomicU64::new(DAY_MS)));
+    let master = start_by(&disk, clock.clone()).await;
+    let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
+
+    let beat = v1::Heartbeat { now_ms: clock.now().get(), ..v1::Heartbeat::default() };
+    worker.up.send(worker_message(v1::worker_message::Kind::Heartbeat(beat))).await.unwrap();
+    worker.up.send(worker_message(v1::worker_message::Kind::Goodbye(v1::Goodbye {}))).await.unwrap();
+    let reports_loss = async || master.get("words").await.unwrap().concerns.iter().any(|it| it.code == "SQ8013");
+    until(reports_loss).await;
+
+    submit_by(&master, "other", &clock).await.unwrap();
+    assert!(reports_loss().await);
+}
+
+#[tokio::test]
 async fn three_masters_outvote_a_wrong_clock_and_rewind_after_all_were_wrong() {
     let (mut three, clocks) = (Three::new(), [(); 3].map(|()| Ahead(Arc::default())));
     for (number, clock) in clocks.iter().enumerate() {
