@@ -69,6 +69,9 @@ pub(crate) struct Parts {
     pub link_events: mpsc::Receiver<LinkEvent>,
     pub stats: mpsc::Sender<v1::SlotStats>,
     pub leave: CancellationToken,
+    /// Cancelled once the slots have stopped, which makes the link say goodbye. The masters then reassign the slots, so
+    /// an earlier goodbye would keep sources from saving their last positions.
+    pub drained: CancellationToken,
 }
 
 impl Parts {
@@ -187,6 +190,7 @@ impl Daemon {
                 self.handle(event).await;
             }
             if leave_by.is_some_and(|by| self.core.is_empty() || Instant::now() >= by) {
+                self.parts.drained.cancel();
                 return Ok(());
             }
         }

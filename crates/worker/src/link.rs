@@ -79,7 +79,8 @@ pub(crate) struct Link {
     pub ticket: Ticket,
     /// The worker's certificate, whose issues are reported with each heartbeat.
     pub certificate: Option<DaemonCertificate>,
-    pub leave: CancellationToken,
+    /// Cancelled when a shutdown has stopped the slots.
+    pub drained: CancellationToken,
     /// Cancelled when the worker starts draining before a shutdown.
     pub retire: CancellationToken,
     /// Cancelled when the leader reports that no more work will move off the draining worker.
@@ -124,7 +125,7 @@ impl Link {
                     }
                 },
             }
-            if self.leave.is_cancelled() {
+            if self.drained.is_cancelled() {
                 return;
             }
         }
@@ -209,12 +210,13 @@ impl Stream<'_> {
         let mut beats = interval(pause);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_message_at = Instant::now();
-        let (leave, retire) = (self.link.leave.clone(), self.link.retire.clone());
+        let drained = self.link.drained.clone();
+        let retire = self.link.retire.clone();
         let mut is_retiring = retire.is_cancelled();
         loop {
             let disconnect = tokio::select! {
                 biased;
-                () = leave.cancelled() => return self.goodbye().await,
+                () = drained.cancelled() => return self.goodbye().await,
                 () = retire.cancelled(), if !is_retiring => {
                     is_retiring = true;
                     self.beat()
@@ -239,8 +241,11 @@ impl Stream<'_> {
                     Some(Disconnect::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
                 }
             };
-            if let Some(disconnect) = disconnect {
-                return disconnect;
+            match disconnect {
+                None => {}
+                // The daemon can finish its shutdown while a message is being passed to it.
+                Some(Disconnect::DaemonExited) if drained.is_cancelled() => return self.goodbye().await,
+                Some(disconnect) => return disconnect,
             }
         }
     }

@@ -125,7 +125,7 @@ impl Node {
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
-        let [leave, retire, settled, stop] = std::array::from_fn(|_| CancellationToken::new());
+        let [leave, drained, retire, settled, stop] = std::array::from_fn(|_| CancellationToken::new());
         let monitoring = bind(&config, &secured, &metrics, &is_ready).await?;
         let network: Arc<dyn Network> = Arc::new(Machine);
         let peers = Peers::new(network.clone(), secured.masters);
@@ -157,7 +157,7 @@ impl Node {
             link_events,
             ticket: ticket.clone(),
             certificate: secured.certificate.clone(),
-            leave: leave.clone(),
+            drained: drained.clone(),
             retire: retire.clone(),
             settled: settled.clone(),
             was_connected: false,
@@ -186,6 +186,7 @@ impl Node {
             link_events: link_receiver,
             stats,
             leave: leave.clone(),
+            drained,
             config,
         };
         let mut tasks = JoinSet::from_iter([watch_certificate(secured.certificate, metrics.clone(), stop.clone())]);
@@ -238,7 +239,7 @@ impl Node {
         self.drain.unsaved().is_some()
     }
 
-    /// Shuts down gracefully: notifies the masters, drains the slots and stops.
+    /// Shuts down gracefully: drains the slots, notifies the masters and stops.
     ///
     /// # Errors
     /// Fails if the worker had already failed, or if the shutdown lost keyed state that has no checkpoints.

@@ -9,6 +9,7 @@ mod life;
 mod lines;
 mod metrics;
 mod moves;
+mod positions;
 mod restored;
 mod rolling_upgrade;
 mod scaling;
