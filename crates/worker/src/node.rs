@@ -191,10 +191,7 @@ impl Node {
         };
         let mut tasks = JoinSet::from_iter([watch_certificate(secured.certificate, metrics.clone(), stop.clone())]);
         tasks.spawn(serve_grpc(secured.server.clone(), incoming, services, metrics, stop.clone()));
-        let monitored = monitoring.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
-        if let Some((listener, monitoring)) = monitoring {
-            tasks.spawn(http::serve(listener, secured.server, monitoring, stop.clone().cancelled_owned()).map(Ok));
-        }
+        let monitored = monitoring.and_then(|bound| spawn_monitoring(&mut tasks, bound, secured.server, &stop));
         tasks.spawn(work(parts, link, meter, monitor_neighbours(prober, neighbours_receiver, last_seen), stop.clone()));
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
         Ok(Self { address, monitoring: monitored, name, drain, leave, retire, settled, stop, supervisor })
@@ -410,6 +407,20 @@ async fn bind(
         app: None,
     };
     Ok(Some((listener, monitoring)))
+}
+
+/// Serves the monitoring endpoints until the worker stops, and returns their address.
+fn spawn_monitoring(
+    tasks: &mut JoinSet<Result<(), WorkerError>>,
+    bound: (tokio::net::TcpListener, Monitoring),
+    server: Server,
+    stop: &CancellationToken,
+) -> Option<SocketAddr> {
+    let (listener, monitoring) = bound;
+    let address = listener.local_addr().ok();
+
+    tasks.spawn(http::serve(listener, server, monitoring, stop.clone().cancelled_owned()).map(Ok));
+    address
 }
 
 /// Authorizes a monitoring request. Only masters know the tokens, so with TLS any certificate of the cluster is
