@@ -26,6 +26,14 @@ pub(super) struct Liveness {
     changed: bool,
 }
 
+/// The changes since the last flush.
+pub(super) struct Changes {
+    /// Whether a worker has changed in a way that affects plans.
+    pub affect_plans: bool,
+    /// The commands that record lost keyed state.
+    pub losses: Vec<Command>,
+}
+
 impl Liveness {
     pub fn new(state: &State, settings: Settings) -> Self {
         let settings =
@@ -104,8 +112,10 @@ impl Liveness {
         removed
     }
 
-    /// Turns the pending effects into actions. Returns `true` if a worker has changed in a way that affects plans.
-    pub fn flush(&mut self, cx: Context<'_>, reports: &SlotReports, actions: &mut Vec<Action>) -> bool {
+    /// Turns the pending effects into actions and losses.
+    pub fn flush(&mut self, cx: Context<'_>, reports: &SlotReports, actions: &mut Vec<Action>) -> Changes {
+        let mut lost = Vec::new();
+
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Changed(_) => self.changed = true,
@@ -121,14 +131,13 @@ impl Liveness {
                 }
                 Effect::Became { worker, incarnation, liveness_change } => {
                     if matches!(liveness_change, LivenessChange::Dead { .. } | LivenessChange::Left) {
-                        actions.extend(losses::of_worker(cx.state, &worker, reports).into_iter().map(Action::Record));
+                        lost.extend(losses::of_worker(cx.state, &worker, reports));
                     }
                     let record = WorkerRecord { worker, incarnation, liveness_change };
                     actions.push(Action::Record(Command::RecordWorkers(vec![record])));
                 }
                 Effect::SlotLost { worker, number } => {
-                    let loss = losses::of_process(cx.state, &SlotId { worker, number }, reports);
-                    actions.extend(loss.map(Action::Record));
+                    lost.extend(losses::of_process(cx.state, &SlotId { worker, number }, reports));
                 }
                 Effect::Quarantine { worker, lasting, strikes } => {
                     let until = Some(cx.cluster_time.plus(lasting));
@@ -136,7 +145,8 @@ impl Liveness {
                 }
             }
         }
-        std::mem::take(&mut self.changed)
+
+        Changes { affect_plans: std::mem::take(&mut self.changed), losses: lost }
     }
 
     /// Returns `true` if no worker is monitored.

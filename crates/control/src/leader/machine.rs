@@ -7,6 +7,7 @@ use std::time::Duration;
 use squall_types::cluster::WorkerName;
 
 use super::liveness::Liveness;
+use super::loss_recorder::LossRecorder;
 use super::losses;
 use super::notifier::Notifier;
 use super::planning::planner::Planner;
@@ -20,6 +21,7 @@ use crate::{Capacity, State};
 /// The unreplicated state of one leadership term.
 pub struct Leader {
     liveness: Liveness,
+    losses: LossRecorder,
     reports: SlotReports,
     notifier: Notifier,
     planner: Planner,
@@ -35,6 +37,7 @@ impl Leader {
     pub fn new(state: &State, settings: Settings) -> Self {
         Self {
             liveness: Liveness::new(state, settings),
+            losses: LossRecorder::default(),
             reports: SlotReports::default(),
             notifier: Notifier::new(state),
             planner: Planner::default(),
@@ -57,10 +60,19 @@ impl Leader {
         for event in events {
             self.on_event(cx, event, &mut actions);
         }
-        if self.liveness.flush(cx, &self.reports, &mut actions) {
+
+        let changes = self.liveness.flush(cx, &self.reports, &mut actions);
+        if changes.affect_plans {
             self.planner.invalidate();
         }
+        self.losses.record(changes.losses, &mut actions);
         self.notifier.flush(cx, &self.reports, self.liveness.connected(), &mut actions);
+
+        // A plan, or a step of a migration or upgrade, may free a slot whose loss is not committed yet.
+        if self.losses.is_proposing() {
+            return actions;
+        }
+
         if self.planner.poll(cx, &mut actions) {
             let workers = self.workers_for_planning(cx);
             self.planner.start(cx, workers, &mut actions);
@@ -71,6 +83,10 @@ impl Leader {
 
     /// Returns the time at which [`handle`](Self::handle) must be called even if nothing happens.
     pub fn deadline(&self) -> Option<Duration> {
+        if self.losses.is_proposing() {
+            return self.notifier.deadline();
+        }
+
         [self.notifier.deadline(), self.planner.deadline(), self.rounds.deadline()].into_iter().flatten().min()
     }
 
@@ -143,6 +159,7 @@ impl Leader {
             Event::PlanRequested(number) => self.planner.request(number),
             Event::Planned(plan) => self.planner.planned(cx, *plan, actions),
             Event::Proposed { job: Job::Plan, succeeded } => self.planner.proposed(cx.now, succeeded, actions),
+            Event::Proposed { job: Job::Loss, .. } => self.losses.proposed(),
             Event::Proposed { job, succeeded } => self.rounds.proposed(cx.now, job, succeeded),
             Event::Assessed(assessments) => {
                 let observed = Observed { liveness: &self.liveness, reports: &self.reports };

@@ -9,7 +9,8 @@
 //! Invariants:
 //! - a leader changes the cluster only by proposing commands, which the replicated state validates;
 //! - its own state is not replicated, and the next leader rebuilds it from heartbeats;
-//! - each [`Job`] has at most one proposal in flight, so it never decides on a state that lacks its last decision.
+//! - each [`Job`] has at most one proposal in flight, so it never decides on a state that lacks its last decision;
+//! - a loss of keyed state is committed before the failover that follows it.
 
 mod assessment;
 pub mod cells;
@@ -20,6 +21,7 @@ mod finishing;
 mod healing;
 mod kills;
 mod liveness;
+mod loss_recorder;
 pub mod losses;
 mod machine;
 mod maintenance;

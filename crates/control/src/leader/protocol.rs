@@ -171,6 +171,8 @@ pub enum Job {
     Scale,
     /// Moves stuck topologies off a worker.
     Heal,
+    /// Records the keyed state that was lost with a worker or slot.
+    Loss,
 }
 
 /// Commands to propose one after another.

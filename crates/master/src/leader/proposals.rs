@@ -19,6 +19,7 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
                 Job::Finish => {
                     tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}");
                 }
+                Job::Loss => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
                 Job::Migrate if index > 0 => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
                 // Usually the state has changed since the decision. The job then decides again.
                 _ => tracing::debug!(%code, ?job, "the leader's command was not applied: {cause}"),
