@@ -67,7 +67,8 @@ fn waiting_fails_until_the_secret_and_the_table_exist_and_a_restore_needs_the_ke
     site.write("in.jsonl", "");
     site.write("copy.toml", COPY);
     site.write("acked.toml", &COPY.replace("\"copy\"\ncheckpoints = {}", "\"acked\""));
-    site.run("apply copy.toml").expect(4, "is not set for this topology");
+    let failed = site.run("apply copy.toml").expect(4, "is not set for this topology");
+    assert!(failed.contains("0 created, 0 updated, 0 removed, 0 unchanged, 1 failed or timed out"), "{failed}");
 
     let url =
         format!("{}{}application_name=canary", postgres.url(), if postgres.url().contains('?') { '&' } else { '?' });

@@ -175,7 +175,7 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     };
     views::warn(&shared_files(&changes));
 
-    let mut report = Report { changes, pruned, is_dry_run: args.dry_run };
+    let mut report = Report { changes, pruned, failed: Vec::new(), is_dry_run: args.dry_run };
     if output != Output::Json {
         write(&report.diffs(output == Output::Wide))?;
     }
@@ -200,8 +200,10 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     let began = Instant::now();
     for change in &report.changes {
         let left = Duration::from_secs(args.wait_timeout.saturating_sub(began.elapsed()).as_secs_f64().ceil() as u64);
-        failures
-            .check(&change.name, wait::working(session, &WaitArgs::of(left), &change.name, change.version).await)?;
+        let working = wait::working(session, &WaitArgs::of(left), &change.name, change.version).await;
+        if failures.check(&change.name, working)?.is_none() {
+            report.failed.push(change.name.clone());
+        }
     }
 
     if failures.first.is_none() {

@@ -10,6 +10,8 @@ use crate::output::View;
 pub(super) struct Report {
     pub changes: Vec<v1::PipelineChange>,
     pub pruned: Vec<String>,
+    /// The pipelines that were applied, but failed, were rolled back or did not start in time.
+    pub failed: Vec<String>,
     pub is_dry_run: bool,
 }
 
@@ -54,14 +56,19 @@ impl Report {
 
 impl View for Report {
     fn text(&self, _: bool) -> String {
-        let count = |action| self.changes.iter().filter(|change| change.action() == action).count();
+        let succeeded = || self.changes.iter().filter(|change| !self.failed.contains(&change.name));
+        let count = |action| succeeded().filter(|change| change.action() == action).count();
         let [created, updated, unchanged] = [Action::Create, Action::Update, Action::None].map(count);
         let removed = self.pruned.len();
+        let failed = match self.failed.len() {
+            0 => String::new(),
+            count => format!(", {count} failed or timed out"),
+        };
 
         if self.is_dry_run {
             format!("dry run: {created} to create, {updated} to update, {removed} to remove, {unchanged} unchanged\n")
         } else {
-            format!("{created} created, {updated} updated, {removed} removed, {unchanged} unchanged\n")
+            format!("{created} created, {updated} updated, {removed} removed, {unchanged} unchanged{failed}\n")
         }
     }
 
