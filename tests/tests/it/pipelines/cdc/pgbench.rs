@@ -60,24 +60,42 @@ pub fn create(source: &Postgres, target: &Postgres) -> [String; 2] {
     [bank.url, reports.url]
 }
 
+/// Returns the number of transfers that the source has committed.
+fn committed_transfers(source: &Postgres) -> u64 {
+    Database::open(source, "bank").psql("SELECT count(*) FROM pgbench_history").parse().unwrap()
+}
+
+/// Waits until the report has at least `wanted` transfers.
+///
+/// Each advance of the report starts a new wait. The time to work off a backlog depends on the machine, so only a
+/// stall fails.
+#[track_caller]
+fn await_transfers(target: &Postgres, wanted: u64, context: impl Fn() -> String) {
+    let reports = Database::open(target, "reports");
+    loop {
+        let reported: u64 = reports.psql("SELECT coalesce(sum(transfers), 0) FROM tellers").parse().unwrap();
+        if reported >= wanted {
+            return;
+        }
+
+        let describe = || format!("the report stalled at {reported} of {wanted} transfers\n{}", context());
+        reports.wait_until(&format!("SELECT sum(transfers) > {reported} FROM tellers"), describe);
+    }
+}
+
 /// Waits until the report has a transaction that has not yet begun.
 #[track_caller]
 pub fn await_progress(source: &Postgres, target: &Postgres, context: impl Fn() -> String) {
-    let done = Database::open(source, "bank").psql("SELECT count(*) FROM pgbench_history");
-    let reports = Database::open(target, "reports");
-
-    // The two counts distinguish a pipeline that has stalled from one that is behind.
-    let reported = || reports.psql("SELECT coalesce(sum(transfers), 0) FROM tellers");
-    let before = reported();
-    let describe = || format!("the report went from {before} to {} transfers\n{}", reported(), context());
-
-    reports.wait_until(&format!("SELECT sum(transfers) > {done} FROM tellers"), describe);
+    await_transfers(target, committed_transfers(source) + 1, context);
 }
 
 /// Waits until the report equals the batch query, and asserts that it never showed part of a transaction.
 #[track_caller]
 pub fn verify(source: &Postgres, target: &Postgres, context: impl Fn() -> String) {
-    let (bank, reports) = (Database::open(source, "bank"), Database::open(target, "reports"));
+    await_transfers(target, committed_transfers(source), &context);
+
+    let bank = Database::open(source, "bank");
+    let reports = Database::open(target, "reports");
     wait_for("the report", || match (bank.psql(REPORT), reports.psql("SELECT * FROM tellers ORDER BY tid")) {
         (expected, found) if expected == found && !found.is_empty() => Ok(()),
         (expected, found) => Err(format!("expected\n{expected}\nfound\n{found}\n{}", context())),

@@ -8,7 +8,9 @@ use crate::pipelines::soak::field::Field;
 use crate::pipelines::soak::schedule;
 use crate::pipelines::soak::silent::Silent;
 
-const RATE: u32 = 500;
+/// Transactions per second. An unoptimised build needs spare capacity to catch up after a fault. A backlog lengthens
+/// the run and so the history, and [`LARGE`] changes a joined row for every row of the history.
+const RATE: u32 = 150;
 
 /// One transaction that is far larger than the source's queue, so that faults also fall inside one.
 const LARGE: &str = "UPDATE pgbench_accounts SET abalance = abalance + 1";
