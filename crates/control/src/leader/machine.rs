@@ -65,11 +65,12 @@ impl Leader {
         if changes.affect_plans {
             self.planner.invalidate();
         }
-        self.losses.record(changes.losses, &mut actions);
+        self.losses.add_losses(changes.losses);
+        self.losses.flush(cx.now, &mut actions);
         self.notifier.flush(cx, &self.reports, self.liveness.connected(), &mut actions);
 
         // A plan, or a step of a migration or upgrade, may free a slot whose loss is not committed yet.
-        if self.losses.is_proposing() {
+        if self.losses.is_blocking() {
             return actions;
         }
 
@@ -83,11 +84,12 @@ impl Leader {
 
     /// Returns the time at which [`handle`](Self::handle) must be called even if nothing happens.
     pub fn deadline(&self) -> Option<Duration> {
-        if self.losses.is_proposing() {
-            return self.notifier.deadline();
+        let mut deadlines = vec![self.notifier.deadline(), self.losses.deadline()];
+        if !self.losses.is_blocking() {
+            deadlines.extend([self.planner.deadline(), self.rounds.deadline()]);
         }
 
-        [self.notifier.deadline(), self.planner.deadline(), self.rounds.deadline()].into_iter().flatten().min()
+        deadlines.into_iter().flatten().min()
     }
 
     /// Returns `true` if there are workers to monitor, so that the host must send [`Event::Tick`].
@@ -159,7 +161,7 @@ impl Leader {
             Event::PlanRequested(number) => self.planner.request(number),
             Event::Planned(plan) => self.planner.planned(cx, *plan, actions),
             Event::Proposed { job: Job::Plan, succeeded } => self.planner.proposed(cx.now, succeeded, actions),
-            Event::Proposed { job: Job::Loss, .. } => self.losses.proposed(),
+            Event::Proposed { job: Job::Loss, succeeded } => self.losses.proposed(cx.now, succeeded),
             Event::Proposed { job, succeeded } => self.rounds.proposed(cx.now, job, succeeded),
             Event::Assessed(assessments) => {
                 let observed = Observed { liveness: &self.liveness, reports: &self.reports };
@@ -189,8 +191,11 @@ impl Leader {
         // The worker may not know yet that a slot was reassigned.
         self.reports.release(worker, cx.state);
         self.notifier.reported(cx.state, worker, &self.reports);
+
         let lost = restarted.iter().filter_map(|(slot, name)| losses::of_slot(cx.state, slot, name, &self.reports));
-        actions.extend(lost.chain(unrecorded).chain(addresses).map(Action::Record));
+        self.losses.add_losses(lost);
+        self.losses.add_incarnations(unrecorded);
+        actions.extend(addresses.map(Action::Record));
     }
 
     fn workers_for_planning(&self, cx: Context<'_>) -> Workers {

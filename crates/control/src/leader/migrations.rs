@@ -76,7 +76,8 @@ pub(super) fn extend(since: Duration, limit: Duration, now: Duration) -> Duratio
 }
 
 impl Migrations {
-    /// Returns the steps that are due, each followed by the losses of state to record if it succeeds.
+    /// Returns the steps that are due. Each follows the losses of state that it causes, because the next leader cannot
+    /// find the losses of a migration that has ended.
     pub fn steps(&mut self, cx: Context<'_>, workers: &Workers, reports: &SlotReports) -> Vec<Vec<Command>> {
         self.0.retain(|name, _| cx.state.migration(name).is_some());
         let step = |(name, migration): (&TopologyName, &Migration)| {
@@ -86,12 +87,14 @@ impl Migrations {
             let is_lost = |slot: &SlotId| is_lost(workers, slot);
             let view = MigrationView { migration, current, killed, report: &report, is_lost: &is_lost };
             let to = self.next(name, &view, cx.now)?;
-            let mut commands = vec![Command::Advance { name: name.clone(), parent: current.version, to }];
+
+            let mut commands = Vec::new();
             if to == Advance::Finish {
                 // Consider only live workers. The losses on a dead worker were recorded when it died.
                 let is_alive = |slot: &SlotId| workers.get(&slot.worker).is_none_or(|it| it.status.keeps_executors());
                 commands.extend(losses::of_migration(cx.state, name, reports, is_alive));
             }
+            commands.push(Command::Advance { name: name.clone(), parent: current.version, to });
             Some(commands)
         };
         cx.state.migrations().filter_map(step).collect()

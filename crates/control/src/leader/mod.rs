@@ -10,7 +10,7 @@
 //! - a leader changes the cluster only by proposing commands, which the replicated state validates;
 //! - its own state is not replicated, and the next leader rebuilds it from heartbeats;
 //! - each [`Job`] has at most one proposal in flight, so it never decides on a state that lacks its last decision;
-//! - a loss of keyed state is committed before the failover that follows it.
+//! - a loss of keyed state is committed before any command that would hide it from the next leader.
 
 mod assessment;
 pub mod cells;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use squall_control::Command;
 use squall_control::leader::{Event, Job, Proposal};
+use squall_control::{Audit, Command};
 use tokio::sync::mpsc;
 
 use crate::core::Core;
@@ -12,15 +12,15 @@ use crate::core::Core;
 pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposal) -> Event {
     let mut succeeded = true;
     for sequence in sequences {
-        for (index, command) in sequence.into_iter().enumerate() {
+        for command in sequence {
+            let is_loss = matches!(command, Command::Audit(Audit::StateLost { .. }));
             let Err(fault) = core.decide(core.metadata_for(&command), command).await else { continue };
             let (code, cause) = (fault.code(), &fault.failure().cause);
             match job {
                 Job::Finish => {
                     tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}");
                 }
-                Job::Loss => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
-                Job::Migrate if index > 0 => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
+                _ if is_loss => tracing::warn!(%code, "cannot record a loss of keyed state yet: {cause}"),
                 // Usually the state has changed since the decision. The job then decides again.
                 _ => tracing::debug!(%code, ?job, "the leader's command was not applied: {cause}"),
             }

@@ -2,6 +2,7 @@
 
 mod healing;
 pub(crate) mod history;
+mod losses;
 mod scaling;
 mod scenarios;
 mod swaps;
@@ -77,6 +78,8 @@ struct Cluster {
     results: Option<Vec<(String, Vec<u8>)>>,
     /// While set, proposals are held here instead of being committed.
     held: Option<Vec<Proposal>>,
+    /// The number of further losses that the log refuses.
+    refused_losses: usize,
     status: PlannerStatus,
     forgotten: Vec<WorkerName>,
     plans: usize,
@@ -110,6 +113,7 @@ impl Cluster {
             busy: None,
             results: Some(Vec::new()),
             held: None,
+            refused_losses: 0,
             status: PlannerStatus::default(),
             forgotten: Vec::new(),
             plans: 0,
@@ -243,9 +247,19 @@ impl Cluster {
     fn commit(&mut self, Proposal { job, sequences }: Proposal) -> Event {
         let mut succeeded = true;
         for sequence in sequences {
-            succeeded &= sequence.into_iter().all(|command| self.history.run(command).reply.is_ok());
+            succeeded &= sequence.into_iter().all(|command| self.apply(command));
         }
         Event::Proposed { job, succeeded }
+    }
+
+    /// Returns `false` if the command is refused.
+    fn apply(&mut self, command: Command) -> bool {
+        if self.refused_losses > 0 && matches!(command, Command::Audit(Audit::StateLost { .. })) {
+            self.refused_losses -= 1;
+            return false;
+        }
+
+        self.history.run(command).reply.is_ok()
     }
 
     fn topology(&self, name: &str) -> &Deployed {

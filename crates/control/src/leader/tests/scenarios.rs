@@ -7,7 +7,7 @@ use squall_types::cluster::WorkerIncarnation;
 
 use super::Cluster;
 use super::history::{blob, slot, topology, worker};
-use crate::leader::{Event, Job, Proposal, Verdict};
+use crate::leader::{Event, Job, Verdict};
 use crate::{Advance, Command, EventKind, Line, Stage, UNUSED_BLOB_RETENTION};
 
 #[test]
@@ -52,46 +52,6 @@ fn a_dead_workers_executors_fail_over_and_the_loss_is_recorded_once() {
     cluster.run_for(3);
     assert!(cluster.slots("words").iter().all(|it| it.worker != dead));
     assert_eq!((cluster.topology("words").slots().count(), cluster.losses()), (2, 1));
-}
-
-/// Kills the keyed bolt's worker, and returns the only proposal that follows, without committing it.
-fn proposal_after_death(cluster: &mut Cluster) -> Proposal {
-    cluster.held = Some(Vec::new());
-    cluster.workers.remove(&cluster.bolt_slot().worker);
-    cluster.run_for(10);
-
-    let [proposal] = cluster.held.take().unwrap().try_into().unwrap();
-    proposal
-}
-
-#[test]
-fn a_loss_is_recorded_even_if_the_leader_dies_during_the_failover() {
-    for is_committed in [false, true] {
-        let mut cluster = Cluster::running(&["w1", "w2"]);
-        let lost = cluster.bolt_slot();
-
-        let proposal = proposal_after_death(&mut cluster);
-        assert_eq!((proposal.job, cluster.losses()), (Job::Loss, 0), "the plan waits for the loss");
-        if is_committed {
-            cluster.commit(proposal);
-        }
-        cluster.elect();
-        cluster.run_for(20);
-
-        assert_ne!(cluster.bolt_slot().worker, lost.worker);
-        assert!(cluster.losses() >= 1);
-    }
-}
-
-#[test]
-fn a_loss_that_cannot_be_recorded_does_not_block_the_failover() {
-    let mut cluster = Cluster::running(&["w1", "w2"]);
-    let lost = cluster.bolt_slot();
-
-    let proposal = proposal_after_death(&mut cluster);
-    cluster.handle(vec![Event::Proposed { job: proposal.job, succeeded: false }]);
-
-    assert_ne!(cluster.bolt_slot().worker, lost.worker);
 }
 
 #[test]
