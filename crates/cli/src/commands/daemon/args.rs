@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use squall_daemon::config::{Configured, Setting};
 
+use crate::client::Output;
+
 /// The flag that makes a child daemon exit when its stdin pipe closes, which happens however its parent ends.
 pub(super) const UNTIL_STDIN_ENDS: &str = "until-stdin-ends";
 
@@ -31,6 +33,12 @@ impl<C: Configured> DaemonArgs<C> {
     /// Returns arguments that name only a file.
     pub fn of_file(file: PathBuf) -> Self {
         Self { file: Some(file), ..Self::default() }
+    }
+
+    /// Returns the format of the line that announces readiness. A parent process reads that line as JSON, while the
+    /// daemon's errors reach the user in the format of `output`.
+    pub(super) const fn announcement(&self, output: Output) -> Output {
+        if self.until_stdin_ends { Output::Json } else { output }
     }
 
     /// Adds a flag for each setting, except those in `but`, which the caller sets itself.

@@ -19,7 +19,7 @@ use crate::shutdown::Stop;
 pub fn master(args: &DaemonArgs<MasterConfig>, output: Output) -> Result<ExitCode, CliError> {
     let config = load(args)?;
     log(&config.log);
-    on_threads(serve(config, args.until_stdin_ends, output))
+    on_threads(serve(config, args.until_stdin_ends, args.announcement(output)))
 }
 
 async fn serve(config: MasterConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {

@@ -43,7 +43,7 @@ pub(super) async fn run(
     })?;
     let mut started = Vec::new();
     for command in plan {
-        started.push(command.spawn()?);
+        started.push(command.spawn(output)?);
     }
     // The first failure stops all processes, because the others might wait for it forever.
     let waiting = try_join_all(started.iter_mut().map(Started::ready));
@@ -76,7 +76,7 @@ struct Started {
 }
 
 impl Start {
-    fn spawn(self) -> Result<Started, CliError> {
+    fn spawn(self, output: Output) -> Result<Started, CliError> {
         let Self { role, name, data_dir, arguments } = self;
         let program = std::env::current_exe()
             .map_err(|source| CliError::System { what: "locate the running executable", source })?;
@@ -86,7 +86,10 @@ impl Start {
         for (name, _) in settings {
             command.env_remove(name);
         }
-        command.args(["-o", "json", role, "--until-stdin-ends"]).args(arguments);
+        if output == Output::Json {
+            command.args(["-o", "json"]);
+        }
+        command.args([role, "--until-stdin-ends"]).args(arguments);
         // A separate process group keeps Ctrl-C from the daemon, so that this process can stop the daemons in order.
         // The stdin pipe closes however this process ends, which stops the daemon too.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);

@@ -20,7 +20,7 @@ pub fn worker(args: &DaemonArgs<WorkerConfig>, output: Output) -> Result<ExitCod
     let config = load(args)?;
     log(&config.log);
     let _renewal = super::renewal::keep_renewed(None, &config)?;
-    on_threads(serve(config, args.until_stdin_ends, output))
+    on_threads(serve(config, args.until_stdin_ends, args.announcement(output)))
 }
 
 async fn serve(config: WorkerConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {

@@ -40,6 +40,22 @@ fn the_processes_of_a_cluster_end_with_the_one_that_started_them_however_it_ends
     until("all of them have ended", || !pids.iter().any(|pid| is_running(*pid)));
 }
 
+#[test]
+fn the_processes_of_a_cluster_print_errors_in_the_requested_format() {
+    // Only the master's process finds that its folder is a file.
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("master-1"), "").unwrap();
+
+    for (format, start) in [("table", "error[SQ"), ("json", "{\"error\"")] {
+        let mut command = squall();
+        command.args(["-o", format, "up", "--masters", "1", "--listen", "127.0.0.1:0", "--data-dir"]).arg(dir.path());
+
+        let stderr = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        let is_reported = stderr.lines().any(|line| line.starts_with(start) && line.contains("SQ6305"));
+        assert!(is_reported, "{stderr}");
+    }
+}
+
 /// Three nodes whose configuration files differ only in their addresses.
 struct Nodes {
     dir: tempfile::TempDir,
