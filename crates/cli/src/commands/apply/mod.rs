@@ -193,7 +193,14 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
             Action::None if !is_red => Ok(planned.clone()),
             _ => pipelines::apply(session, &file.request, args.wait_timeout).await,
         };
-        applied.extend(failures.check(&file.path.to_string_lossy(), change)?.inspect(|it| warn(it, &planned, output)));
+
+        match failures.check(&file.path.to_string_lossy(), change)? {
+            Some(change) => {
+                warn(&change, &planned, output);
+                applied.push(change);
+            }
+            None => report.failed.push(planned.name),
+        }
     }
     report.changes = applied;
 

@@ -10,7 +10,7 @@ use crate::output::View;
 pub(super) struct Report {
     pub changes: Vec<v1::PipelineChange>,
     pub pruned: Vec<String>,
-    /// The pipelines that were applied, but failed, were rolled back or did not start in time.
+    /// The pipelines that passed the check, but were refused, failed, were rolled back or did not start in time.
     pub failed: Vec<String>,
     pub is_dry_run: bool,
 }
