@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use squall_control::leader::{Event, Job, Proposal};
 use squall_control::{Audit, Command};
+use squall_types::codes;
 use tokio::sync::mpsc;
 
 use crate::core::Core;
@@ -17,6 +18,8 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
             let Err(fault) = core.decide(core.metadata_for(&command), command).await else { continue };
             let (code, cause) = (fault.code(), &fault.failure().cause);
             match job {
+                // The next leader decides again.
+                _ if code == codes::LOG_STOPPED => {}
                 Job::Finish => {
                     tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}");
                 }
@@ -34,7 +37,9 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
 /// Commits the leader's observations in order, so that the shell never waits for Raft.
 pub(super) async fn record(core: Arc<Core>, mut commands: mpsc::Receiver<Command>) {
     while let Some(command) = commands.recv().await {
-        if let Err(fault) = core.decide(core.metadata_for(&command), command).await {
+        if let Err(fault) = core.decide(core.metadata_for(&command), command).await
+            && fault.code() != codes::LOG_STOPPED
+        {
             tracing::warn!(code = %fault.code(), "cannot record a worker's status change: {}", fault.failure().cause);
         }
     }
