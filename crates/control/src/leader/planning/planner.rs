@@ -1,5 +1,6 @@
 //! Runs the planner when its inputs change, and proposes the result.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use squall_types::cluster::{Revision, TopologyName};
@@ -40,6 +41,8 @@ pub(in crate::leader) struct Planner {
     /// The last revision whose events have been processed, or `None` before the first plan.
     revision: Option<Revision>,
     is_outdated: bool,
+    /// The restored topologies, which the last plan left out until they are activated.
+    restored: BTreeSet<TopologyName>,
     /// The sequence number of the latest request for a plan. `covered` is the latest that arrived before the current
     /// plan started.
     requested: u64,
@@ -94,13 +97,17 @@ impl Planner {
             return;
         };
         for event in events {
-            self.is_outdated |= affects_plans(&event.what);
+            self.is_outdated |= affects_plans(&event.what, &self.restored);
             self.backoff.observe(&event.what, cx.now);
         }
     }
 
     pub fn start(&mut self, cx: Context<'_>, workers: Workers, actions: &mut Vec<Action>) {
         self.phase = Phase::Computing;
+
+        let restored = cx.state.topologies().values().filter(|it| it.is_restored());
+        self.restored = restored.map(|it| it.name().clone()).collect();
+
         let input = input(cx.state, &workers, cx.cluster_time);
         actions.push(Action::Plan(Box::new(PlanRequest { input, workers, revision: cx.state.revision() })));
     }
@@ -172,10 +179,10 @@ fn has_moved(state: &State, input: &Input, name: &TopologyName) -> bool {
 }
 
 /// Returns `true` if an event may change the planner's output.
-const fn affects_plans(what: &EventKind) -> bool {
+fn affects_plans(what: &EventKind, restored: &BTreeSet<TopologyName>) -> bool {
     match what {
+        EventKind::TopologyActivated(name) => restored.contains(name),
         EventKind::TopologySubmitted { .. }
-        | EventKind::TopologyActivated(_)
         | EventKind::TopologyRebalanced { .. }
         | EventKind::TopologyScaled { .. }
         | EventKind::TopologyForgotten(_)

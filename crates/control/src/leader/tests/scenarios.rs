@@ -31,6 +31,19 @@ fn a_steady_cluster_plans_and_proposes_nothing() {
 }
 
 #[test]
+fn an_activation_starts_no_plan_for_a_topology_that_is_placed() {
+    let mut cluster = Cluster::running(&["w1", "w2"]);
+    let plans = cluster.plans;
+
+    cluster.history.done(Command::Deactivate(topology("words")));
+    cluster.run_for(1);
+    cluster.history.done(Command::Activate(topology("words")));
+    cluster.run_for(1);
+
+    assert_eq!(cluster.plans, plans);
+}
+
+#[test]
 fn an_empty_cluster_needs_no_timer_until_a_package_expires() {
     let mut cluster = Cluster::new(&[]);
     cluster.run_for(1);
