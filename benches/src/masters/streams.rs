@@ -41,8 +41,9 @@ pub const THOUSAND: Load = Load { workers: 1_000, slots: 4, topologies: 200, cou
 pub const SLOTS: Load = Load { workers: 200, slots: 10, topologies: 1_000, counts: true };
 
 const BEAT: Duration = Duration::from_millis(500);
-/// The time allowed for the leader to settle after all workers have connected.
-const SETTLE: Duration = Duration::from_secs(3);
+/// The time without a new command after which the leader has settled.
+const QUIET: Duration = Duration::from_secs(3);
+const MAX_QUIET_CHECKS: usize = 40;
 
 /// Reports the leader's CPU use while each worker sends heartbeats and slot reports over its own connection.
 ///
@@ -56,7 +57,8 @@ pub fn run(load: Load, seconds: f64) -> Result<Figures, Error> {
         let slots = Arc::new(AtomicU64::new(0));
         let mut running = attach(load, &cluster, leader, &answers, &slots).await?;
         submit(&cluster, 0..load.topologies).await?;
-        tokio::time::sleep(SETTLE).await;
+        settle(&cluster, leader).await?;
+
         let pid = cluster.pid(leader).to_string();
         let (cpu, own, beats) = (cpu_seconds_of(&pid)?, cpu_seconds()?, *answers.borrow());
         tokio::select! {
@@ -76,6 +78,21 @@ pub fn run(load: Load, seconds: f64) -> Result<Figures, Error> {
             ("workers_cores", own / seconds),
         ]))
     })
+}
+
+/// Waits until the leader has placed all topologies, and recorded the process and address of each slot.
+async fn settle(cluster: &Cluster, leader: usize) -> Result<(), Error> {
+    let mut last = None;
+    for _ in 0..MAX_QUIET_CHECKS {
+        let masters = cluster.masters(leader).await.map_err(|_| Error::Shape("the leader does not answer"))?;
+        if last.replace(masters.revision) == Some(masters.revision) {
+            return Ok(());
+        }
+
+        tokio::time::sleep(QUIET).await;
+    }
+
+    Err(Error::Shape("the leader keeps committing commands"))
 }
 
 fn why(ended: Result<Status, tokio::task::JoinError>) -> Error {
