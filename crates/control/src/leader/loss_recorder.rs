@@ -2,17 +2,18 @@
 //!
 //! The next leader finds a loss only while the lost slot is still assigned, and its old incarnation is still recorded.
 //! A loss must therefore be in the log before a command that frees the slot or records a new incarnation.
+//!
+//! Those commands wait without limit. The state accepts every loss that its feature level supports, so a proposal fails
+//! only while the log is unavailable or overloaded, and then they could not be committed either.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::protocol::{Action, Job, Proposal};
+use super::protocol::{Action, Context, Job, Proposal};
 use crate::Command;
 
 /// The pause after a failed proposal.
 const RETRY: Duration = Duration::from_millis(250);
-/// The number of consecutive failures after which other work stops waiting, so that no loss blocks every failover.
-const MAX_BLOCKING_FAILURES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 enum Phase {
@@ -30,7 +31,7 @@ pub(super) struct LossRecorder {
     /// The records of new incarnations that wait for those losses.
     incarnations: Vec<Command>,
     phase: Phase,
-    failures: u32,
+    is_blocking: bool,
 }
 
 impl LossRecorder {
@@ -49,18 +50,22 @@ impl LossRecorder {
     }
 
     /// Proposes the next loss if one is due, and releases the incarnations unless a loss blocks them.
-    pub fn flush(&mut self, now: Duration, actions: &mut Vec<Action>) {
+    pub fn flush(&mut self, cx: Context<'_>, actions: &mut Vec<Action>) {
+        // A loss that needs a higher feature level must not block the command that raises the level.
+        let next = self.losses.front().filter(|loss| cx.state.may_propose(loss).is_ok());
+        self.is_blocking = next.is_some();
+
         let is_due = match self.phase {
             Phase::Idle => true,
             Phase::Proposing => false,
-            Phase::RetryAt(at) => at <= now,
+            Phase::RetryAt(at) => at <= cx.now,
         };
-        if let Some(loss) = self.losses.front().filter(|_| is_due) {
+        if let Some(loss) = next.filter(|_| is_due) {
             self.phase = Phase::Proposing;
             actions.push(Action::Propose(Proposal::independent(Job::Loss, vec![loss.clone()])));
         }
 
-        if !self.is_blocking() {
+        if !self.is_blocking {
             actions.extend(self.incarnations.drain(..).map(Action::Record));
         }
     }
@@ -70,10 +75,8 @@ impl LossRecorder {
         if succeeded {
             self.losses.pop_front();
             self.phase = Phase::Idle;
-            self.failures = 0;
         } else {
             self.phase = Phase::RetryAt(now + RETRY);
-            self.failures = self.failures.saturating_add(1);
         }
     }
 
@@ -85,8 +88,8 @@ impl LossRecorder {
         }
     }
 
-    /// Returns `true` if commands that could hide a loss must wait.
-    pub fn is_blocking(&self) -> bool {
-        !self.losses.is_empty() && self.failures < MAX_BLOCKING_FAILURES
+    /// Returns `true` if commands that could hide a loss must wait, as of the last flush.
+    pub const fn is_blocking(&self) -> bool {
+        self.is_blocking
     }
 }

@@ -66,7 +66,7 @@ impl Leader {
             self.planner.invalidate();
         }
         self.losses.add_losses(changes.losses);
-        self.losses.flush(cx.now, &mut actions);
+        self.losses.flush(cx, &mut actions);
         self.notifier.flush(cx, &self.reports, self.liveness.connected(), &mut actions);
 
         // A plan, or a step of a migration or upgrade, may free a slot whose loss is not committed yet.

@@ -1,8 +1,11 @@
 //! A loss of keyed state is recorded although the leader dies or the log refuses it.
 
+use squall_types::cluster::FeatureLevel;
+
 use super::Cluster;
-use super::history::{slot, topology, worker};
+use super::history::{History, id, slot, topology, worker};
 use crate::leader::{Job, Proposal};
+use crate::{Command, Line, Supported};
 
 /// Kills the keyed bolt's worker, and returns the only proposal that follows, without committing it.
 fn proposal_after_death(cluster: &mut Cluster) -> Proposal {
@@ -50,16 +53,40 @@ fn a_refused_loss_is_retried_before_the_failover() {
 }
 
 #[test]
-fn a_loss_that_stays_refused_does_not_block_the_failover_and_is_recorded_later() {
+fn a_loss_that_stays_refused_is_recorded_by_the_next_leader() {
     let mut cluster = Cluster::running(&["w1", "w2"]);
     let lost = cluster.bolt_slot();
 
     cluster.refused_losses = usize::MAX;
     cluster.workers.remove(&lost.worker);
-    cluster.run_for(6);
-    assert_ne!(cluster.bolt_slot().worker, lost.worker);
+    cluster.run_for(30);
+    assert_eq!((cluster.bolt_slot(), cluster.losses()), (lost.clone(), 0));
 
     cluster.refused_losses = 0;
+    cluster.elect();
+    cluster.run_for(20);
+    assert_ne!(cluster.bolt_slot().worker, lost.worker);
+    assert_eq!(cluster.losses(), 1);
+}
+
+#[test]
+fn a_loss_that_needs_a_higher_feature_level_does_not_block_the_failover_and_is_recorded_later() {
+    let mut cluster = Cluster::with_history(History::at_level(1, FeatureLevel::new(3)), &["w1", "w2"]);
+    cluster.history.submits("words", None);
+    cluster.run_for(1);
+    let lost = cluster.bolt_slot();
+
+    cluster.workers.remove(&lost.worker);
+    cluster.run_for(10);
+    assert_ne!(cluster.bolt_slot().worker, lost.worker);
+    assert_eq!(cluster.losses(), 0);
+
+    cluster.history.done(Command::ReportMember {
+        raft_id: id(1),
+        name: "m1".parse().unwrap(),
+        address: Line::lossy("m1:7400"),
+        level: Supported::NEWEST,
+    });
     cluster.run_for(5);
     assert_eq!(cluster.losses(), 1);
 }

@@ -94,7 +94,10 @@ fn settings() -> Settings {
 impl Cluster {
     /// Starts a cluster whose workers have four slots each.
     fn new(workers: &[&str]) -> Self {
-        let history = History::new(1);
+        Self::with_history(History::new(1), workers)
+    }
+
+    fn with_history(history: History, workers: &[&str]) -> Self {
         let mut cluster = Self {
             leader: Leader::new(&history.state, settings()),
             history,
