@@ -1,11 +1,12 @@
 //! Tests that slot logs stay within their limits and can be read through the masters.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use squall_proto::slot;
 use squall_tests::books::Oracle;
 use squall_tests::until;
-use squall_tests::whole::{SOON, Whole};
+use squall_tests::whole::{SOON, SlotProcess, Whole};
 
 use super::guard::{is, is_beyond, numbers, slow};
 
@@ -95,6 +96,54 @@ async fn lines_of_all_slots_are_read_during_an_election() {
     for slot in slots {
         assert!(text.lines().any(|line| line.contains(&slot.worker) && line.contains("\"stderr\"")), "{output:?}");
     }
+}
+
+async fn await_slots_on_both_workers(cluster: &Whole) {
+    let on_both = |slots: &BTreeSet<SlotProcess>| {
+        let runs_on = |worker| slots.iter().any(|slot| slot.worker == worker && slot.state == "running");
+        runs_on("worker-1") && runs_on("worker-2")
+    };
+    cluster.slots_that("slots run on both workers", "oracle", on_both).await;
+}
+
+#[tokio::test]
+async fn lines_are_read_from_a_worker_that_reconnects_late_after_an_election() {
+    let cluster = Whole::start(3, 2);
+    let _oracle = Oracle::submit(&cluster);
+    await_slots_on_both_workers(&cluster).await;
+
+    let leader = cluster.leader().await;
+    cluster.pause("worker-2");
+    cluster.kill(&leader);
+
+    let file = cluster.folder().join("read");
+    let mut reading = cluster.start_verb(&["logs", "oracle"], &file);
+    let has_lines_of = async |worker: &str| {
+        let text = std::fs::read_to_string(&file).expect("it was made first");
+        let is_found = text.lines().any(|line| line.contains(worker) && line.contains("\"stderr\""));
+        if is_found { Ok(()) } else { Err(text) }
+    };
+    until("the lines of the connected worker", SOON, || has_lines_of("worker-1")).await;
+
+    cluster.resume("worker-2");
+    until("the lines of the late worker", SOON, || has_lines_of("worker-2")).await;
+
+    let has_succeeded = || std::future::ready(reading.have_succeeded().then_some(()).ok_or("it has not succeeded"));
+    until("the end of the command", SOON, has_succeeded).await;
+}
+
+#[tokio::test]
+async fn a_worker_that_stays_away_is_named_and_the_other_logs_are_read() {
+    let cluster = Whole::start(1, 2);
+    let _oracle = Oracle::submit(&cluster);
+    await_slots_on_both_workers(&cluster).await;
+
+    cluster.kill("worker-2");
+    let output = cluster.squall(&["logs", "oracle"]);
+
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("warning: slot worker-2/"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("worker-1"), "{output:?}");
 }
 
 /// Returns the numbers that the follower has printed, ignoring an incomplete last line.

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use squall_control::{Deployed, StandbyVersion};
+use squall_control::{Deployed, StandbyVersion, State};
 use squall_proto::internal::slot_logs_client::SlotLogsClient;
-use squall_proto::internal::{FindLogs, ReadLogs};
+use squall_proto::internal::{FindLogs, LogChunk, ReadLogs};
 use squall_proto::{Failure, slot, v1};
-use squall_types::cluster::{SlotId, TopologyName};
+use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use squall_types::{ComponentId, codes};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tonic::Status;
+use tokio::time::Instant;
+use tonic::{Status, Streaming};
 
 use super::read;
 use crate::api::convert;
@@ -25,6 +26,10 @@ use crate::core::Core;
 const QUEUE: usize = 16;
 /// The interval at which the topology's slots are checked while following.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a request without `follow` waits for a worker that may be reconnecting.
+const RECONNECT_WAIT: Duration = Duration::from_secs(10);
+/// The pause between attempts to open a log on such a worker.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The most slots that are read at once.
 const MAX_SLOTS: usize = 512;
 /// The most components that a request may name.
@@ -71,6 +76,8 @@ impl LogReader {
     async fn run(self) -> Answer<()> {
         self.await_workers().await?;
 
+        // A follower needs no such wait, because this loop reopens its logs.
+        let wait = if self.request.follow { Duration::ZERO } else { RECONNECT_WAIT };
         let mut readers = JoinSet::new();
         // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
         // twice.
@@ -87,10 +94,13 @@ impl LogReader {
                     let (core, lines) = (self.core.clone(), self.lines.clone());
                     readers.spawn(async move {
                         let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
-                        let notice = follow(&core, &slot, endpoint, asked, &mut marks, &lines).await.err();
-                        if let Some(notice) = notice {
-                            let slot = Some(convert::slot(&slot));
-                            let _ = lines.send(Ok(v1::LogsResponse { slot, notice, ..Default::default() })).await;
+                        let ended = match open_log(&core, &slot.worker, endpoint, &asked, wait).await {
+                            Ok(chunks) => forward(&slot, chunks, &mut marks, &lines).await,
+                            Err(error) => Err(error),
+                        };
+
+                        if let Err(error) = ended {
+                            let _ = lines.send(error.into_response(&slot)).await;
                         }
                         (slot, marks)
                     });
@@ -118,7 +128,7 @@ impl LogReader {
         }
     }
 
-    /// Waits briefly for the slots' workers, which reconnect after an election.
+    /// Waits briefly for the slots' workers to reconnect after an election, so that they can be asked for older logs.
     async fn await_workers(&self) -> Answer<()> {
         const POLLS: u32 = 10;
 
@@ -166,14 +176,10 @@ impl LogReader {
         let state = self.core.read();
         // The topology may have been removed while it was followed.
         let Some(topology) = state.topology(&self.name) else { return Ok(BTreeMap::new()) };
-        let endpoint = |slot: &SlotId| WorkerEndpoint {
-            address: state.worker(&slot.worker).map_or_else(String::new, |it| it.registration.address.to_string()),
-            ticket: tickets.get(&slot.worker).cloned(),
-        };
         // Include the standby version, whose logs matter most while it fails to start.
         let standby = state.standby(&self.name).map(StandbyVersion::other);
         let wanted = [topology].into_iter().chain(standby).flat_map(|it| selected_slots(it, &self.request.components));
-        Ok(wanted.map(|slot| (slot.clone(), endpoint(slot))).collect())
+        Ok(wanted.map(|slot| (slot.clone(), WorkerEndpoint::of(&slot.worker, &state, &tickets))).collect())
     }
 }
 
@@ -195,6 +201,39 @@ fn selected_slots<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet
 struct WorkerEndpoint {
     address: String,
     ticket: Option<String>,
+}
+
+impl WorkerEndpoint {
+    fn of(worker: &WorkerName, state: &State, tickets: &BTreeMap<WorkerName, String>) -> Self {
+        Self {
+            address: state.worker(worker).map_or_else(String::new, |it| it.registration.address.to_string()),
+            ticket: tickets.get(worker).cloned(),
+        }
+    }
+}
+
+/// The reason that a slot's log cannot be read.
+enum ReadError {
+    /// The worker is unavailable. The caller gets this notice, and the other slots are still read.
+    Unavailable(String),
+    /// The whole request fails, because its pattern is invalid or this master no longer leads.
+    Fatal(Box<Status>),
+}
+
+impl ReadError {
+    fn into_response(self, slot: &SlotId) -> Result<v1::LogsResponse, Status> {
+        let slot = Some(convert::slot(slot));
+        match self {
+            Self::Unavailable(notice) => Ok(v1::LogsResponse { slot, notice, ..Default::default() }),
+            Self::Fatal(status) => Err(*status),
+        }
+    }
+}
+
+impl From<Fault> for ReadError {
+    fn from(fault: Fault) -> Self {
+        Self::Fatal(Box::new(fault.into()))
+    }
 }
 
 /// The positions reached in a slot's two log files.
@@ -253,34 +292,64 @@ async fn find(core: &Core, endpoint: &WorkerEndpoint, topology: String) -> Optio
     Some(found.ok()?.into_inner().numbers)
 }
 
-/// Forwards one slot's lines from its worker, or reports why they cannot be read.
-async fn follow(
+/// Opens a slot's log, and retries for at most `wait`.
+///
+/// A busy worker may reconnect late after an election, or receive its new ticket only after the leader has used it. A
+/// worker that is dead or has been silent for longer than `wait` is not waited for.
+async fn open_log(
     core: &Core,
-    slot: &SlotId,
-    endpoint: WorkerEndpoint,
+    worker: &WorkerName,
+    mut endpoint: WorkerEndpoint,
+    asked: &ReadLogs,
+    wait: Duration,
+) -> Result<Streaming<LogChunk>, ReadError> {
+    let deadline = Instant::now() + wait;
+    loop {
+        let notice = match try_open_log(core, worker, &endpoint, asked.clone()).await {
+            Err(ReadError::Unavailable(notice)) if Instant::now() < deadline => notice,
+            result => return result,
+        };
+        tokio::time::sleep(RETRY_INTERVAL).await;
+
+        let view = core.leading()?.view().await?;
+        let may_return = view.workers.get(worker).is_some_and(|it| it.status.keeps_executors() && it.silent < wait);
+        if !may_return {
+            return Err(ReadError::Unavailable(notice));
+        }
+        endpoint = WorkerEndpoint::of(worker, &core.read(), &view.tickets);
+    }
+}
+
+async fn try_open_log(
+    core: &Core,
+    worker: &WorkerName,
+    endpoint: &WorkerEndpoint,
     asked: ReadLogs,
+) -> Result<Streaming<LogChunk>, ReadError> {
+    let Some(request) = with_ticket(endpoint, asked) else {
+        return Err(ReadError::Unavailable(format!("worker {worker} is not connected to the leader")));
+    };
+
+    let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
+    let status = match client.read(request).await {
+        Ok(response) => return Ok(response.into_inner()),
+        Err(status) => status,
+    };
+
+    Err(match Failure::from_status(&status) {
+        // Every other worker would refuse the pattern too.
+        Some(failure) if failure.code == codes::NO_PATTERN => ReadError::Fatal(Box::new(failure.into())),
+        _ => ReadError::Unavailable(format!("cannot query worker {worker}: {}", status.message())),
+    })
+}
+
+/// Forwards one slot's lines from its worker to the caller.
+async fn forward(
+    slot: &SlotId,
+    mut chunks: Streaming<LogChunk>,
     marks: &mut Marks,
     lines: &mpsc::Sender<Result<v1::LogsResponse, Status>>,
-) -> Result<(), String> {
-    let Some(request) = with_ticket(&endpoint, asked) else {
-        return Err(format!("worker {} is not connected to the leader", slot.worker));
-    };
-    let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
-    let lost = |status: Status| match Failure::from_status(&status) {
-        Some(failure) if failure.code == codes::NO_PATTERN => Some(Err(failure.into())),
-        _ => None,
-    };
-    let mut chunks = match client.read(request).await {
-        Ok(answer) => answer.into_inner(),
-        Err(status) => match lost(status.clone()) {
-            Some(refused) => {
-                // Pass the refusal on and stop, because every other worker would refuse the request too.
-                let _ = lines.send(refused).await;
-                return Ok(());
-            }
-            None => return Err(format!("cannot query worker {}: {}", slot.worker, status.message())),
-        },
-    };
+) -> Result<(), ReadError> {
     loop {
         match chunks.message().await {
             Ok(Some(chunk)) => {
@@ -294,7 +363,9 @@ async fn follow(
                 }
             }
             Ok(None) => return Ok(()),
-            Err(_) => return Err(format!("worker {} has stopped or is unreachable", slot.worker)),
+            Err(_) => {
+                return Err(ReadError::Unavailable(format!("worker {} has stopped or is unreachable", slot.worker)));
+            }
         }
     }
 }
