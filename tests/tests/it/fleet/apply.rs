@@ -167,17 +167,38 @@ fn a_paused_pipeline_resumes_only_with_its_final_query_and_folder() {
     count_one_more(&site, &["a"]);
 }
 
-#[test]
-fn a_folder_that_would_take_the_spare_slots_changes_nothing() {
+fn with_three_slots() -> Site {
     let mut site = Site::start(1);
     site.stop(1);
     site.append("n1/node.toml", "slots.count = 3\n");
     site.start_node(1, "init");
     site.until("workers", |it| it["workers"][0]["slots"] == 3);
+    site
+}
+
+#[test]
+fn a_folder_that_would_take_the_spare_slots_changes_nothing() {
+    let site = with_three_slots();
 
     ["a", "b", "c"].iter().for_each(|name| site.write(&format!("repo/{name}.toml"), &counter(name)));
     assert!(site.run("apply repo").expect(1, "nothing was changed").contains("SQ5042"));
     site.run("apply repo/a.toml repo/b.toml --dry-run").expect(0, "2 to create");
+}
+
+#[test]
+fn the_summary_counts_a_pipeline_that_is_refused_after_the_check() {
+    let site = with_three_slots();
+    site.write("in.jsonl", ROW);
+    ["a", "b"].iter().for_each(|name| site.write(&format!("repo/{name}.toml"), &counter(name)));
+    site.run("apply repo").expect(0, "2 created");
+
+    // Each update fits alone, but the first holds the only spare slot for a minute.
+    ["a", "b"].iter().for_each(|name| site.edit(&format!("repo/{name}.toml"), "< 100", "< 50"));
+    let printed = site.run("apply repo --wait-timeout 1s").expect(1, "repo/b.toml");
+
+    // The first update may not have finished within the timeout.
+    let summaries = ["1 updated, 0 removed, 0 unchanged, 1 failed", "0 updated, 0 removed, 0 unchanged, 2 failed"];
+    assert!(summaries.iter().any(|summary| printed.contains(summary)), "{printed}");
 }
 
 #[test]
