@@ -1,5 +1,8 @@
 //! Checkpoints of state in the state store.
 
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -194,6 +197,25 @@ fn run(program: Program, folder: &Path, rows: u64) -> squall::Outcome {
     outcome
 }
 
+/// Damages a file in place. Returns `false` if it is gone or still too short, because it belongs to a background merge
+/// that has outlived the run. No checkpoint refers to such a file.
+fn flip_a_bit(path: &Path) -> bool {
+    const OFFSET: u64 = 1_000;
+
+    let flip = || {
+        let file = File::options().read(true).write(true).open(path)?;
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, OFFSET)?;
+        file.write_all_at(&[byte[0] ^ 1], OFFSET)
+    };
+
+    match flip() {
+        Ok(()) => true,
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => false,
+        Err(error) => panic!("cannot damage {}: {error}", path.display()),
+    }
+}
+
 #[test]
 fn state_beyond_memory_resumes_from_its_local_files_even_if_they_are_damaged() {
     let (topic, target) = (Topic::live([0..10_000, 0..0]), Target::default());
@@ -203,13 +225,10 @@ fn state_beyond_memory_resumes_from_its_local_files_even_if_they_are_damaged() {
     assert!(metrics.gauges["state_keys"] == 20_000 && metrics.gauges["state_disk_bytes"] > 1 << 20, "{metrics:?}");
     assert!(metrics.counters["state_uploaded_bytes"] > 4_000_000, "{metrics:?}");
 
-    let files: Vec<_> = folder.path().join("runs").read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert!(!files.is_empty());
-    for file in files {
-        let mut bytes = std::fs::read(&file).unwrap();
-        bytes[1_000] ^= 1;
-        std::fs::write(file, bytes).unwrap();
-    }
+    let files = folder.path().join("runs").read_dir().unwrap();
+    let damaged = files.filter(|entry| flip_a_bit(&entry.as_ref().unwrap().path())).count();
+    assert!(damaged > 0);
+
     topic.append(0, (0..10_000).map(|n| Record::Row(n, Some(at(10_000 + n)))));
     topic.state().bounded = true;
     run(program(&topic, None, &target, 3, "4MiB"), folder.path(), u64::MAX);
