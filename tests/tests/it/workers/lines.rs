@@ -106,11 +106,22 @@ async fn await_slots_on_both_workers(cluster: &Whole) {
     cluster.slots_that("slots run on both workers", "oracle", on_both).await;
 }
 
+const EARLIER_LINE: &str = "the last line of an earlier version";
+
+/// Writes the files that the oracle leaves in a slot that it no longer uses.
+fn write_log_of_an_earlier_slot(cluster: &Whole, worker: &str) {
+    let slots = cluster.member(worker).data_dir.join("slots");
+    std::fs::create_dir(slots.join("9")).expect("the slot is unused");
+    std::fs::write(slots.join("9.owner"), "oracle").expect("the folder is writable");
+    std::fs::write(slots.join("9").join(slot::STDOUT), format!("{EARLIER_LINE}\n")).expect("the folder is writable");
+}
+
 #[tokio::test]
 async fn lines_are_read_from_a_worker_that_reconnects_late_after_an_election() {
     let cluster = Whole::start(3, 2);
     let _oracle = Oracle::submit(&cluster);
     await_slots_on_both_workers(&cluster).await;
+    write_log_of_an_earlier_slot(&cluster, "worker-2");
 
     let leader = cluster.leader().await;
     cluster.pause("worker-2");
@@ -130,6 +141,29 @@ async fn lines_are_read_from_a_worker_that_reconnects_late_after_an_election() {
 
     let has_succeeded = || std::future::ready(reading.have_succeeded().then_some(()).ok_or("it has not succeeded"));
     until("the end of the command", SOON, has_succeeded).await;
+
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(text.matches(EARLIER_LINE).count(), 1, "{text}");
+}
+
+#[tokio::test]
+async fn a_follower_gets_the_earlier_logs_of_a_worker_that_answers_late() {
+    let cluster = Whole::start(1, 2);
+    let _oracle = Oracle::submit(&cluster);
+    await_slots_on_both_workers(&cluster).await;
+    write_log_of_an_earlier_slot(&cluster, "worker-2");
+
+    cluster.pause("worker-2");
+    let file = cluster.folder().join("followed");
+    let _following = cluster.start_verb(&["logs", "oracle", "-f"], &file);
+    let contains = async |wanted: &str| {
+        let text = std::fs::read_to_string(&file).unwrap();
+        if text.contains(wanted) { Ok(()) } else { Err(text) }
+    };
+    until("the lines of the connected worker", SOON, || contains("worker-1")).await;
+
+    cluster.resume("worker-2");
+    until("the earlier log of the late worker", SOON, || contains(EARLIER_LINE)).await;
 }
 
 #[tokio::test]

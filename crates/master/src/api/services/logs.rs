@@ -26,10 +26,12 @@ use crate::core::Core;
 const QUEUE: usize = 16;
 /// The interval at which the topology's slots are checked while following.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a request without `follow` waits for a worker that may be reconnecting.
+/// How long a request waits for a worker that may be reconnecting.
 const RECONNECT_WAIT: Duration = Duration::from_secs(10);
-/// The pause between attempts to open a log on such a worker.
+/// The pause between calls to such a worker.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long one search of a worker's logs may take.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most slots that are read at once.
 const MAX_SLOTS: usize = 512;
 /// The most components that a request may name.
@@ -57,7 +59,15 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
         }
     }
     let (lines, receiver) = mpsc::channel(QUEUE);
-    let reading = LogReader { core: core.clone(), name, request, lines };
+    let reading = LogReader {
+        core: core.clone(),
+        name,
+        positions: positions(&request),
+        request,
+        lines,
+        readers: JoinSet::new(),
+        open: BTreeSet::new(),
+    };
     // The reader is part of the response stream, so it is dropped when the caller disconnects.
     let read = futures_util::stream::once(reading.run())
         .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
@@ -65,51 +75,43 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
     Ok(Box::pin(futures_util::stream::select(receiver, read)))
 }
 
+/// Slots, each with its worker's endpoint.
+type Slots = BTreeMap<SlotId, WorkerEndpoint>;
+
 struct LogReader {
     core: Arc<Core>,
     name: TopologyName,
     request: v1::LogsRequest,
     lines: mpsc::Sender<Result<v1::LogsResponse, Status>>,
+    readers: JoinSet<(SlotId, Marks)>,
+    /// The slots that have a task in `readers`.
+    open: BTreeSet<SlotId>,
+    /// The positions reached by earlier readers, so that no line is sent twice.
+    positions: BTreeMap<SlotId, Marks>,
 }
 
 impl LogReader {
-    async fn run(self) -> Answer<()> {
-        self.await_workers().await?;
+    async fn run(mut self) -> Answer<()> {
+        let mut searches = self.search_workers().await?;
+        if self.request.follow {
+            return self.follow(searches).await;
+        }
 
-        // A follower needs no such wait, because this loop reopens its logs.
-        let wait = if self.request.follow { Duration::ZERO } else { RECONNECT_WAIT };
-        let mut readers = JoinSet::new();
-        // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
-        // twice.
-        let (mut open, mut positions) = (BTreeSet::new(), positions(&self.request));
-        let mut left = self.slots_with_logs().await?;
+        self.start_readers(self.slots().await?, false);
+        while let Some(search) = searches.join_next().await {
+            self.start_readers(search.unwrap_or_default(), false);
+        }
+
+        while self.readers.join_next().await.is_some() {}
+        Ok(())
+    }
+
+    /// Follows the topology's current slots until it is removed, and reads each slot that a search finds once.
+    async fn follow(mut self, mut searches: JoinSet<Slots>) -> Answer<()> {
         loop {
             let is_gone = self.core.read().topology(&self.name).is_none();
-            let slots = self.slots().await?.into_iter().map(|it| (it, self.request.follow));
-            for ((slot, endpoint), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false)))
-            {
-                if open.len() < MAX_SLOTS && open.insert(slot.clone()) {
-                    let asked =
-                        ReadLogs { follow: goes_on, ..read_request(&self.request, &slot, positions.get(&slot)) };
-                    let (core, lines) = (self.core.clone(), self.lines.clone());
-                    readers.spawn(async move {
-                        let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
-                        let ended = match open_log(&core, &slot.worker, endpoint, &asked, wait).await {
-                            Ok(chunks) => forward(&slot, chunks, &mut marks, &lines).await,
-                            Err(error) => Err(error),
-                        };
+            self.start_readers(self.slots().await?, true);
 
-                        if let Err(error) = ended {
-                            let _ = lines.send(error.into_response(&slot)).await;
-                        }
-                        (slot, marks)
-                    });
-                }
-            }
-            if !self.request.follow {
-                while readers.join_next().await.is_some() {}
-                return Ok(());
-            }
             let until = tokio::time::sleep(CHECK_INTERVAL);
             tokio::pin!(until);
             loop {
@@ -117,10 +119,15 @@ impl LogReader {
                     // By now, the processes of a removed topology have had time to write their last lines.
                     () = &mut until => if is_gone { return Ok(()) } else { break },
                     () = self.lines.closed() => return Ok(()),
-                    Some(ended) = readers.join_next() => {
+                    Some(search) = searches.join_next() => {
+                        // Current slots come first, because a single read would also send their unfinished last line.
+                        self.start_readers(self.slots().await?, true);
+                        self.start_readers(search.unwrap_or_default(), false);
+                    }
+                    Some(ended) = self.readers.join_next() => {
                         if let Ok((slot, marks)) = ended {
-                            open.remove(&slot);
-                            positions.insert(slot, marks);
+                            self.open.remove(&slot);
+                            self.positions.insert(slot, marks);
                         }
                     }
                 }
@@ -128,50 +135,68 @@ impl LogReader {
         }
     }
 
-    /// Waits briefly for the slots' workers to reconnect after an election, so that they can be asked for older logs.
-    async fn await_workers(&self) -> Answer<()> {
-        const POLLS: u32 = 10;
+    /// Starts to read each of the slots that is not open yet.
+    fn start_readers(&mut self, slots: Slots, follow: bool) {
+        // A followed log needs no retries, because `follow` reopens it.
+        let wait = if follow { Duration::ZERO } else { RECONNECT_WAIT };
 
-        for _ in 0..POLLS {
-            if self.request.follow || self.slots().await?.values().all(|worker| worker.ticket.is_some()) {
-                break;
+        for (slot, endpoint) in slots {
+            if self.open.len() >= MAX_SLOTS || !self.open.insert(slot.clone()) {
+                continue;
             }
-            tokio::time::sleep(2 * CHECK_INTERVAL / POLLS).await;
+
+            let asked = ReadLogs { follow, ..read_request(&self.request, &slot, self.positions.get(&slot)) };
+            let core = self.core.clone();
+            let lines = self.lines.clone();
+            self.readers.spawn(async move {
+                let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
+                let open = |endpoint| open_log(&core, &slot.worker, endpoint, asked.clone());
+                let ended = match retry(&core, &slot.worker, endpoint, wait, open).await {
+                    Ok(chunks) => forward(&slot, chunks, &mut marks, &lines).await,
+                    Err(error) => Err(error),
+                };
+
+                if let Err(error) = ended {
+                    let _ = lines.send(error.into_response(&slot)).await;
+                }
+                (slot, marks)
+            });
         }
-        Ok(())
     }
 
-    /// Returns all slots that still have logs of the topology, such as those of a version that was rolled back.
+    /// Searches each worker for slots that still have logs of the topology, such as those of a rolled-back version.
     ///
     /// The components that ran in these slots are unknown. A request for specific components therefore skips them,
     /// unless the topology has finished.
-    async fn slots_with_logs(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
-        if !self.request.components.is_empty()
-            && !self.core.read().topology(&self.name).is_some_and(Deployed::is_finished)
-        {
-            return Ok(Vec::new());
+    async fn search_workers(&self) -> Answer<JoinSet<Slots>> {
+        let mut searches = JoinSet::new();
+        let is_finished = self.core.read().topology(&self.name).is_some_and(Deployed::is_finished);
+        if !self.request.components.is_empty() && !is_finished {
+            return Ok(searches);
         }
-        let tickets = self.core.leading()?.view().await?.tickets;
-        let mut asked = JoinSet::new();
-        for (worker, ticket) in tickets {
-            let Some(it) = self.core.read().worker(&worker).map(|it| it.registration.address.to_string()) else {
-                continue;
-            };
-            let endpoint = WorkerEndpoint { address: it, ticket: Some(ticket) };
-            let (core, topology) = (self.core.clone(), self.name.to_string());
-            asked.spawn(async move {
-                let found = tokio::time::timeout(CHECK_INTERVAL, find(&core, &endpoint, topology)).await;
-                let slot = |number| {
-                    Some((SlotId { worker: worker.clone(), number: u16::try_from(number).ok()? }, endpoint.clone()))
-                };
-                found.ok().flatten().unwrap_or_default().into_iter().filter_map(slot).collect::<Vec<_>>()
+
+        let view = self.core.leading()?.view().await?;
+        for worker in view.workers.into_keys() {
+            let endpoint = WorkerEndpoint::of(&worker, &self.core.read(), &view.tickets);
+            let core = self.core.clone();
+            let name = self.name.clone();
+            let lines = self.lines.clone();
+            searches.spawn(async move {
+                let search = |endpoint| find(&core, &worker, endpoint, &name);
+                match retry(&core, &worker, endpoint, RECONNECT_WAIT, search).await {
+                    Ok(slots) => return slots,
+                    // The worker may never have run the topology. If it has a current slot, that reader reports it.
+                    Err(ReadError::Unavailable(cause)) => tracing::debug!(%name, "cannot search for logs: {cause}"),
+                    Err(ReadError::Fatal(status)) => _ = lines.send(Err(*status)).await,
+                }
+                Slots::new()
             });
         }
-        Ok(asked.join_all().await.concat())
+        Ok(searches)
     }
 
-    /// Returns the selected slots of the topology, each with its worker's endpoint.
-    async fn slots(&self) -> Answer<BTreeMap<SlotId, WorkerEndpoint>> {
+    /// Returns the selected slots of the topology.
+    async fn slots(&self) -> Answer<Slots> {
         let tickets = self.core.leading()?.view().await?.tickets;
         let state = self.core.read();
         // The topology may have been removed while it was followed.
@@ -278,34 +303,49 @@ fn read_request(request: &v1::LogsRequest, slot: &SlotId, positions: Option<&Mar
     }
 }
 
-/// Builds a request with the worker's ticket, or returns `None` if there is no ticket.
-fn with_ticket<T>(endpoint: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
+/// Builds a request with the worker's ticket. Fails if there is no ticket.
+fn with_ticket<T>(worker: &WorkerName, endpoint: &WorkerEndpoint, asked: T) -> Result<tonic::Request<T>, ReadError> {
+    let Some(ticket) = endpoint.ticket.as_deref().and_then(|it| it.parse().ok()) else {
+        return Err(ReadError::Unavailable(format!("worker {worker} is not connected to the leader")));
+    };
+
     let mut request = tonic::Request::new(asked);
-    request.metadata_mut().insert(slot::TICKET, endpoint.ticket.as_deref()?.parse().ok()?);
-    Some(request)
+    request.metadata_mut().insert(slot::TICKET, ticket);
+    Ok(request)
 }
 
 /// Asks a worker which of its slots have log files of a topology.
-async fn find(core: &Core, endpoint: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
-    let request = with_ticket(endpoint, FindLogs { topology })?;
-    let found = SlotLogsClient::new(core.workers.channel(&endpoint.address)).find(request).await;
-    Some(found.ok()?.into_inner().numbers)
+async fn find(
+    core: &Core,
+    worker: &WorkerName,
+    endpoint: WorkerEndpoint,
+    topology: &TopologyName,
+) -> Result<Slots, ReadError> {
+    let request = with_ticket(worker, &endpoint, FindLogs { topology: topology.to_string() })?;
+
+    let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
+    let Ok(Ok(found)) = tokio::time::timeout(SEARCH_TIMEOUT, client.find(request)).await else {
+        return Err(ReadError::Unavailable(format!("cannot query worker {worker}")));
+    };
+
+    let numbers = found.into_inner().numbers.into_iter().filter_map(|number| u16::try_from(number).ok());
+    Ok(numbers.map(|number| (SlotId { worker: worker.clone(), number }, endpoint.clone())).collect())
 }
 
-/// Opens a slot's log, and retries for at most `wait`.
+/// Calls a worker, and retries for at most `wait` while it is unavailable.
 ///
 /// A busy worker may reconnect late after an election, or receive its new ticket only after the leader has used it. A
 /// worker that is dead or has been silent for longer than `wait` is not waited for.
-async fn open_log(
+async fn retry<T, F: Future<Output = Result<T, ReadError>>>(
     core: &Core,
     worker: &WorkerName,
     mut endpoint: WorkerEndpoint,
-    asked: &ReadLogs,
     wait: Duration,
-) -> Result<Streaming<LogChunk>, ReadError> {
+    call: impl Fn(WorkerEndpoint) -> F,
+) -> Result<T, ReadError> {
     let deadline = Instant::now() + wait;
     loop {
-        let notice = match try_open_log(core, worker, &endpoint, asked.clone()).await {
+        let notice = match call(endpoint).await {
             Err(ReadError::Unavailable(notice)) if Instant::now() < deadline => notice,
             result => return result,
         };
@@ -320,15 +360,13 @@ async fn open_log(
     }
 }
 
-async fn try_open_log(
+async fn open_log(
     core: &Core,
     worker: &WorkerName,
-    endpoint: &WorkerEndpoint,
+    endpoint: WorkerEndpoint,
     asked: ReadLogs,
 ) -> Result<Streaming<LogChunk>, ReadError> {
-    let Some(request) = with_ticket(endpoint, asked) else {
-        return Err(ReadError::Unavailable(format!("worker {worker} is not connected to the leader")));
-    };
+    let request = with_ticket(worker, &endpoint, asked)?;
 
     let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
     let status = match client.read(request).await {
