@@ -406,6 +406,13 @@ impl SlotController {
     }
 }
 
+/// Waits until the slot's input has ended and its positions are stored. The leader then frees the slot, which loses its
+/// right to write them.
+async fn finished(slot: &Slot) {
+    slot.ended().await;
+    slot.flush_positions().await;
+}
+
 /// Waits for the current state's next event.
 async fn at_work(state: &mut State) -> Event {
     match state {
@@ -415,7 +422,7 @@ async fn at_work(state: &mut State) -> Event {
             Event::Applied(slot, applied)
         }
         State::Running { slot, spouts: Spouts::Emit, done, .. } => tokio::select! {
-            () = slot.ended() => Event::Finished,
+            () = finished(slot) => Event::Finished,
             () = slot.done_after(*done) => Event::Stepped,
         },
         State::Running { slot, done, .. } => {

@@ -139,6 +139,15 @@ impl Positions {
         }
     }
 
+    /// Saves the acked positions now, and retries until the store has them.
+    pub async fn flush(&self) {
+        // The periodic save reports a failing store, and completes the work if this call is cancelled.
+        self.mark_changed();
+        while self.save().await.is_err() {
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
     async fn save(&self) -> Result<(), StoreError> {
         if self.unsaved().is_empty() { Ok(()) } else { self.update(&[]).await.map(drop) }
     }

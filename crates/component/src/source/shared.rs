@@ -136,6 +136,14 @@ impl SourceRegistry {
         self.store.clone()
     }
 
+    /// Saves the acked positions of all sources, and retries until the store has them.
+    pub async fn flush_positions(&self) {
+        let sources: Vec<_> = self.sources.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+        for source in sources {
+            source.positions.flush().await;
+        }
+    }
+
     /// Makes a bolt's upstream sources follow the watermark of one of its lanes, if the bolt has
     /// [`LEAD_SETTING`](super::LEAD_SETTING).
     ///

@@ -10,7 +10,7 @@ use super::reports::SlotReports;
 use super::{cells, kills};
 use crate::{Assign, Assignment, Command, Deployed, State};
 
-/// The time for which slots stay after the end of input, so that their last metrics and source positions arrive.
+/// The time for which slots stay after the end of input, so that their last metrics arrive.
 const LINGER: Duration = Duration::from_secs(3);
 /// The pause after a topology could not be finished.
 const RETRY: Duration = Duration::from_secs(30);

@@ -111,6 +111,11 @@ impl Assembler {
         }
     }
 
+    /// Returns the shared state of the slot's sources.
+    pub fn sources(&self) -> &SourceRegistry {
+        &self.sources
+    }
+
     /// Creates the registry for this assembler's lanes.
     pub fn registry(&self) -> Registry {
         Registry::new(&self.program, self.clock, &self.user_metrics)

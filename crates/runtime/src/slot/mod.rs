@@ -463,6 +463,12 @@ impl Slot {
         self.at_rest().await;
     }
 
+    /// Saves the acked positions of the slot's sources, and retries until the store has them. Does nothing with
+    /// checkpoints, which hold the positions instead.
+    pub async fn flush_positions(&self) {
+        self.pool.assembler.sources().flush_positions().await;
+    }
+
     /// Returns once a component has reported a [fatal](crate::HealthReporter::fatal) error.
     pub async fn failed(&self) {
         // The slot owns the sender, so the wait cannot fail.

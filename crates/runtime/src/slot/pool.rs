@@ -25,7 +25,7 @@ pub struct LanePool {
     pub control: Arc<Control>,
     pub shared_routes: Arc<SharedRoutes>,
     pub registry: Arc<Registry>,
-    assembler: Assembler,
+    pub assembler: Assembler,
     threads: Threads,
 }
 

@@ -72,3 +72,31 @@ fn a_finished_topology_frees_its_slots_and_keeps_its_results() {
     cluster.json(&["kill", "alerting", "--wait"]).unwrap();
     assert_eq!(cluster.json(&["status"]).unwrap()["health"], "green");
 }
+
+#[test]
+fn a_finished_topology_without_checkpoints_resumes_after_its_last_row() {
+    let cluster = Whole::start(1, 1);
+    let input = cluster.folder().join("in.jsonl");
+    let file = cluster.folder().join("copy.toml");
+    let run = |sink: &str, flags: &[&str], last_row: &str| {
+        let source = format!("type = 'file'\npath = '{}'\nshared = true\nfields = {{ n = 'int' }}", input.display());
+        let body = format!("name = 'copy'\n[spout.rows]\n{source}\n[sink.{sink}]\ntype = 'stdout'\ninput = 'rows'");
+        fs::write(&file, body).unwrap();
+        cluster.json(&[&["submit", file.to_str().unwrap(), "--wait"], flags].concat()).unwrap();
+
+        wait_for("the last row and the end of the slot", || {
+            let has_ended = cluster.processes_on("worker-1").is_empty();
+            let logs = String::from_utf8_lossy(&cluster.squall(&["logs", "copy"]).stdout).replace('\\', "");
+            if has_ended && logs.contains(last_row) { Ok(logs) } else { Err(logs) }
+        })
+    };
+
+    fs::write(&input, "{\"n\":1}\n").unwrap();
+    run("first", &[], r#"{"n":1}"#);
+
+    fs::write(&input, "{\"n\":1}\n{\"n\":2}\n").unwrap();
+    let logs = run("second", &["--update"], r#"{"n":2}"#);
+
+    assert_eq!(logs.matches(r#"{"n":1}"#).count(), 1, "{logs}");
+    assert!(!logs.contains("ERROR"), "{logs}");
+}
