@@ -43,11 +43,12 @@ pub struct LogsArgs {
 /// Prints the output of a topology's slots, with the slot and file of each line.
 pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let since = args.since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+    let started_ms = now().get();
     let mut request = v1::LogsRequest {
         name: args.topology.clone(),
         follow: args.follow,
         grep: args.grep.clone().unwrap_or_default(),
-        since_ms: since.map_or(0, |since| now().get().saturating_sub(since)),
+        since_ms: since.map_or(0, |since| started_ms.saturating_sub(since)),
         components: args.component.clone(),
         tail: args.tail,
         after: Vec::new(),
@@ -100,6 +101,9 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
             }
             // The exit code depends only on the stream that completes.
             missing.clear();
+        } else if !request.after.is_empty() && request.tail.take().is_some() {
+            // A slot may start before the next stream does. Its lines are new, so `--tail` must not skip any.
+            request.since_ms = request.since_ms.max(started_ms);
         }
 
         // The master has stopped or lost leadership. Another continues from the same positions.
@@ -113,6 +117,7 @@ fn change_notice(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Opt
     let slot = named(some);
     match some.notice.as_str() {
         "" => missing.remove(&slot).then(|| format!("slot {slot} is reachable again; resuming its log")),
+        why if slot.is_empty() => missing.insert(slot).then(|| format!("warning: {why}")),
         why => missing.insert(slot.clone()).then(|| format!("warning: slot {slot}: {why}")),
     }
 }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use squall_proto::slot;
 use squall_proto::v1::LogMark;
@@ -89,6 +90,11 @@ impl Reader {
         self.mark
     }
 
+    /// Returns the inode of the file that is open.
+    pub(super) fn inode(&self) -> Option<u64> {
+        self.at.as_ref().map(|at| at.inode)
+    }
+
     /// Reads the next lines.
     pub(super) fn read(&mut self) -> io::Result<Read> {
         loop {
@@ -164,6 +170,8 @@ impl Reader {
         }
         let Some((path, length, mut at)) = oldest_first.into_iter().next() else { return Ok(None) };
         at.offset = match self.from {
+            // The index lacks the last lines of a file that was rotated, or whose process has ended.
+            Start::Since(since_ms) if is_older(&at.file, since_ms) => length,
             Start::Since(since_ms) => written_before(&path, since_ms),
             // Check the length too, because a later file may reuse the inode of a deleted one.
             Start::Mark(mark) if after.is_none() && at.inode == mark.file && length >= mark.offset => mark.offset,
@@ -172,6 +180,13 @@ impl Reader {
         at.file.seek(SeekFrom::Start(at.offset))?;
         Ok(Some(at))
     }
+}
+
+/// Returns `true` if a file was last written before `since_ms`.
+fn is_older(file: &File, since_ms: u64) -> bool {
+    let modified = file.metadata().and_then(|it| it.modified()).ok();
+    let modified = modified.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    modified.is_some_and(|it| it < Duration::from_millis(since_ms))
 }
 
 /// Returns the last length that the timestamp index recorded for a log before `since_ms`.
@@ -239,6 +254,21 @@ mod tests {
         {
             assert_eq!(lines(&mut Reader::new(log.clone(), since)), found, "{since}");
         }
+    }
+
+    #[test]
+    fn skips_old_lines_that_the_index_does_not_cover() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log");
+        add(&log, "old\n");
+        File::open(&log).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(5)).unwrap();
+        assert_eq!(lines(&mut Reader::new(log.clone(), 5_000)), ["old"]);
+
+        let mut reader = Reader::new(log.clone(), 5_001);
+        assert_eq!(lines(&mut reader), [""; 0]);
+
+        add(&log, "new\n");
+        assert_eq!(lines(&mut reader), ["new"]);
     }
 
     #[test]

@@ -31,6 +31,8 @@ const MAX_PATTERN_BYTES: usize = 1 << 10;
 const MAX_REGEX_BYTES: usize = 1 << 20;
 /// The maximum number of lines for `tail`.
 const MAX_TAIL_LINES: u32 = 100_000;
+/// A chunk of `tail` ends with the line that reaches this size, which keeps it far below gRPC's limit of 4 MiB.
+const TAIL_CHUNK_BYTES: usize = 256 << 10;
 
 /// The ticket that the leader must present. Clones share the same value.
 #[derive(Clone, Default)]
@@ -107,7 +109,7 @@ impl SlotLogs for Logs {
             )
         })?;
         let number = u16::try_from(query.number).ok();
-        let folder = number.and_then(|number| super::archive::find(&self.store, number, &query.topology));
+        let folder = number.and_then(|number| LogFolder::find(self.store.clone(), number, query.topology.clone()));
         let (chunks, receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let served = serve(folder, query, pattern, chunks, permit);
         // The response stream owns the future, so a disconnect cancels it.
@@ -144,8 +146,34 @@ fn pattern(text: &str) -> Result<Option<Regex>, Status> {
     made.map(Some).map_err(|error| refused(format!("invalid regular expression {text:?}: {error}")))
 }
 
+/// The folder with the logs that a topology wrote in one slot.
+#[derive(Clone)]
+struct LogFolder {
+    path: PathBuf,
+    /// Returns `false` once the folder no longer belongs to the topology.
+    is_owned: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl LogFolder {
+    fn find(store: Arc<Store>, number: u16, topology: String) -> Option<Self> {
+        let find = move || super::archive::find(&store, number, &topology);
+        let path = find()?;
+        Some(Self { path: path.clone(), is_owned: Arc::new(move || find().as_ref() == Some(&path)) })
+    }
+
+    /// Reads the next lines. Returns `None` at the end of the topology's output if another topology has taken the slot.
+    fn read(&self, reader: &mut Reader) -> Option<std::io::Result<Read>> {
+        let inode = reader.inode();
+        let read = reader.read();
+
+        // A slot's owner changes before the new logs are created, so a check after opening a file is sufficient.
+        let continues_file = reader.inode() == inode && matches!(read, Ok(Read::Lines(_)));
+        (continues_file || (self.is_owned)()).then_some(read)
+    }
+}
+
 async fn serve(
-    folder: Option<PathBuf>,
+    folder: Option<LogFolder>,
     query: ReadLogs,
     pattern: Option<Regex>,
     chunks: mpsc::Sender<LogChunk>,
@@ -153,13 +181,11 @@ async fn serve(
 ) {
     let Some(folder) = folder else { return };
     let mut both = JoinSet::new();
-    for (stderr, name) in [(true, slot::STDERR), (false, slot::STDOUT)] {
-        let (log, pattern, chunks, query) = (folder.join(name), pattern.clone(), chunks.clone(), query.clone());
-        let lines = Lines { pattern, chunks, stderr };
-        let follow = query.follow;
-        both.spawn(async move { stream_log(log, &query, lines).await });
+    for stderr in [true, false] {
+        let lines = Lines { pattern: pattern.clone(), chunks: chunks.clone(), stderr };
+        both.spawn(stream_log(folder.clone(), query.clone(), lines));
         // Send the files in sequence, unless the client follows both.
-        if !follow {
+        if !query.follow {
             both.join_next().await;
         }
     }
@@ -187,6 +213,24 @@ impl Lines {
         lines.is_empty() || self.chunks.send(LogChunk { stderr: self.stderr, lines, mark }).await.is_ok()
     }
 
+    /// Sends the lines of `tail` in chunks of limited size. Returns `false` if the client has disconnected.
+    async fn send_tail(&self, lines: Vec<String>) -> bool {
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        for line in lines {
+            bytes += line.len() + 1;
+            chunk.push(line);
+
+            if bytes >= TAIL_CHUNK_BYTES {
+                if !self.send(std::mem::take(&mut chunk), None).await {
+                    return false;
+                }
+                bytes = 0;
+            }
+        }
+        self.send(chunk, None).await
+    }
+
     /// Sends only the resume position, which also covers lines that were filtered out.
     async fn send_mark(&self, mark: Option<LogMark>) -> bool {
         let chunk = LogChunk { stderr: self.stderr, lines: Vec::new(), mark };
@@ -195,7 +239,8 @@ impl Lines {
 }
 
 /// Streams one log, with back-pressure from the client.
-async fn stream_log(log: PathBuf, query: &ReadLogs, lines: Lines) {
+async fn stream_log(folder: LogFolder, query: ReadLogs, lines: Lines) {
+    let log = folder.path.join(if lines.stderr { slot::STDERR } else { slot::STDOUT });
     let after = if lines.stderr { query.stderr_after } else { query.stdout_after };
     let mut reader = match (after, query.tail) {
         (Some(mark), _) => Reader::after(log, mark),
@@ -207,11 +252,12 @@ async fn stream_log(log: PathBuf, query: &ReadLogs, lines: Lines) {
     let mut tail = tail.map(|tail| (tail.min(MAX_TAIL_LINES) as usize, Vec::new()));
     let mut mark_sent = false;
     loop {
+        let folder = folder.clone();
         let reading = tokio::task::spawn_blocking(move || {
-            let read = reader.read();
+            let read = folder.read(&mut reader);
             (read, reader)
         });
-        let Ok((read, back)) = reading.await else { return };
+        let Ok((Some(read), back)) = reading.await else { return };
         reader = back;
         match read {
             Ok(Read::Lines(found)) => {
@@ -227,12 +273,10 @@ async fn stream_log(log: PathBuf, query: &ReadLogs, lines: Lines) {
                 }
             }
             Ok(Read::End) => {
-                if let Some((_, kept)) = tail.take() {
-                    for part in kept.chunks(512) {
-                        if !lines.send(part.to_vec(), None).await {
-                            return;
-                        }
-                    }
+                if let Some((_, kept)) = tail.take()
+                    && !lines.send_tail(kept).await
+                {
+                    return;
                 }
                 if !query.follow {
                     let rest = lines.filter(reader.rest().into_iter().collect());
@@ -266,11 +310,15 @@ mod tests {
         ReadLogs { number: 0, topology, follow, grep: grep.to_owned(), since_ms: 0, tail, ..ReadLogs::default() }
     }
 
+    fn owned(path: &Path) -> LogFolder {
+        LogFolder { path: path.to_owned(), is_owned: Arc::new(|| true) }
+    }
+
     async fn read_all(folder: &Path, query: ReadLogs) -> Vec<(bool, String)> {
         let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let pattern = pattern(&query.grep).unwrap();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let serving = serve(Some(folder.to_owned()), query, pattern, chunks, permit);
+        let serving = serve(Some(owned(folder)), query, pattern, chunks, permit);
         let receiving = async {
             let mut all = Vec::new();
             while let Some(chunk) = receiver.recv().await {
@@ -303,7 +351,7 @@ mod tests {
         std::fs::write(&log, "one\ntwo\n").unwrap();
         let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let following = serve(Some(dir.path().to_owned()), read_request(true, "", Some(1)), None, chunks, permit);
+        let following = serve(Some(owned(dir.path())), read_request(true, "", Some(1)), None, chunks, permit);
         let receiving = async move { (receiver.recv().await.unwrap(), receiver.recv().await.unwrap()) };
         let (last, marked) = tokio::select! {
             received = receiving => received,

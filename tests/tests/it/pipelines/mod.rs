@@ -7,6 +7,7 @@ mod finished;
 mod healing;
 mod idle;
 mod isolation;
+mod logs;
 mod money;
 mod operations;
 mod proof;
