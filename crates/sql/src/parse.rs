@@ -68,7 +68,31 @@ pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     };
     let tokens = read(sql)?;
     check_tokens(&tokens)?;
-    syntax::without_backticks(sql, &tokens).map_or(Ok(tokens), |sql| read(&sql))
+
+    let tokens = syntax::without_backticks(sql, &tokens).map_or(Ok(tokens), |sql| read(&sql))?;
+    Ok(tokens.into_iter().flat_map(|token| split_sign(&token).map_or_else(|| vec![token], Vec::from)).collect())
+}
+
+/// Splits an operator from the sign that follows it, as PostgreSQL does. The tokenizer reads `>-` in `n>-2` as one
+/// operator.
+fn split_sign(token: &TokenWithSpan) -> Option<[TokenWithSpan; 2]> {
+    let Token::CustomBinaryOperator(text) = &token.token else { return None };
+    let operator = match text.strip_suffix(['+', '-'])? {
+        ">" => Token::Gt,
+        ">=" => Token::GtEq,
+        "<>" => Token::Neq,
+        "-" => Token::Minus,
+        "<<" => Token::ShiftLeft,
+        ">>" => Token::ShiftRight,
+        "->" => Token::Arrow,
+        "->>" => Token::LongArrow,
+        _ => return None,
+    };
+    let sign = if text.ends_with('+') { Token::Plus } else { Token::Minus };
+
+    let Span { start, end } = token.span;
+    let middle = Location::new(end.line, end.column - 1);
+    Some([TokenWithSpan::at(operator, start, middle), TokenWithSpan::at(sign, middle, end)])
 }
 
 fn too_large(message: String, span: Option<Span>) -> SqlError {
@@ -141,5 +165,22 @@ impl Visitor for Depth {
 
     fn post_visit_table_factor(&mut self, _: &ast::TableFactor) -> ControlFlow<()> {
         self.leave()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sign_needs_no_space_after_an_operator() {
+        for operator in ["<", "<=", "=", ">=", ">", "<>", "+", "-", "*", "/", "<<", ">>", "->", "->>"] {
+            // Two minus signs start a comment.
+            for sign in ["+", "-"].into_iter().filter(|sign| (operator, *sign) != ("-", "-")) {
+                let compact = format!("a * b{operator}{sign}2 + c");
+                let spaced = format!("a * b {operator} {sign}2 + c");
+                assert_eq!(parse_expr(&compact).unwrap(), parse_expr(&spaced).unwrap(), "{compact}");
+            }
+        }
     }
 }
