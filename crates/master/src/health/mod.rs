@@ -438,6 +438,14 @@ impl ClusterSnapshot<'_> {
         let used = self.used(name);
         let tags = || registration.tags.iter().map(squall_control::Line::as_str);
         let daemon = self.view.and_then(|view| view.daemons.get(name));
+
+        // The state keeps expired quarantines. The leader's status uses the cluster time, so it overrides this clock.
+        let quarantine = worker.quarantine.filter(|it| match seen.map(|seen| seen.status) {
+            Some(WorkerStatus::Quarantined) => true,
+            Some(WorkerStatus::Open) => false,
+            _ => self.now < it.until,
+        });
+
         v1::Worker {
             usage: daemon.and_then(|it| it.usage.clone()),
             release: daemon.map(|it| it.release.clone()).unwrap_or_default(),
@@ -463,7 +471,7 @@ impl ClusterSnapshot<'_> {
             used: Some(v1::Resources { cpu_percent: used.cpu_percent, memory_mib: used.memory_mib }),
             incarnation: registration.incarnation.get(),
             silent_ms: seen.map_or(0, |seen| u64::try_from(seen.silent.as_millis()).unwrap_or(u64::MAX)),
-            quarantined_until_ms: convert::millis(worker.quarantine.map(|it| it.until)),
+            quarantined_until_ms: convert::millis(quarantine.map(|it| it.until)),
             revision: worker.revision.get(),
         }
     }

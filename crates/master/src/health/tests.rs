@@ -74,6 +74,34 @@ fn a_healthy_cluster_is_green() {
 }
 
 #[test]
+fn an_expired_quarantine_is_not_listed() {
+    let mut history = History::new(1);
+    history.registers("w1", 1, "w1:7500");
+    let until = history.now.plus(Duration::from_secs(60));
+    history.done(Command::Quarantine { worker: worker("w1"), until: Some(until), strikes: 1 });
+
+    let local = local();
+    let raft = leading(&voters(1));
+    for (status, now, expected) in [
+        (Some(WorkerStatus::Quarantined), history.now, until.get()),
+        (Some(WorkerStatus::Open), until, 0),
+        (Some(WorkerStatus::Draining), history.now, until.get()),
+        (Some(WorkerStatus::Draining), until, 0),
+        (None, history.now, until.get()),
+        (None, until, 0),
+        // This master's clock differs from the cluster time.
+        (Some(WorkerStatus::Quarantined), until, until.get()),
+        (Some(WorkerStatus::Open), history.now, 0),
+    ] {
+        let seen = status.map(|status| view(&[("w1", status)]));
+        let state = &history.state;
+        let snapshot = ClusterSnapshot { local: &local, state, raft: &raft, view: seen.as_ref(), stale: false, now };
+
+        assert_eq!(snapshot.workers().workers[0].quarantined_until_ms, expected, "{status:?} at {now:?}");
+    }
+}
+
+#[test]
 fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
     let mut history = History::new(1);
     history.registers("w1", 1, "w1:7500");
