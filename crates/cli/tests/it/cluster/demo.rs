@@ -74,8 +74,13 @@ fn the_demos_metrics_are_shown_by_component_and_edge() {
         let (code, stdout, _) = up.run("-o json top trending --once");
         let top: serde_json::Value = serde_json::from_str(&stdout).unwrap_or_default();
         let topology = &top["topologies"][0];
-        if code == 0 && topology["components"][0]["acked_per_s"].as_f64().is_some_and(|rate| rate > 0.0) {
-            break (topology["components"][0].clone(), topology["edges"].clone());
+        let source = &topology["components"][0];
+
+        // A spout publishes its latencies after its counts, so a report can have acks and no latency yet.
+        let has_acks = source["acked_per_s"].as_f64().is_some_and(|rate| rate > 0.0);
+        let has_latencies = source["complete_ns"]["count"].as_u64().is_some_and(|count| count > 0);
+        if code == 0 && has_acks && has_latencies {
+            break (source.clone(), topology["edges"].clone());
         }
         assert!(Instant::now() < deadline, "{stdout}");
     };
