@@ -30,27 +30,10 @@ const SOURCES: [&str; 2] = ["squall-component", "squall-host"];
 
 /// The old and new paths of modules that have moved to a higher crate, from which the old one cannot re-export them.
 /// No library for users re-exports these modules. Their items are compared at the new path.
-const MOVED: [(&str, &str); 2] =
-    [("squall_runtime::host", "squall_host"), ("squall_runtime::transport::grpc", "squall_host::grpc")];
+const MOVED: [(&str, &str); 0] = [];
 
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
-const INTERNAL_CHANGES: [&str; 15] = [
-    "type TaskInfo is no longer UnwindSafe",
-    "type TaskInfo is no longer RefUnwindSafe",
-    "field TaskInfo.sleeper in",
-    "field TaskInfo.rebuild in",
-    "field TaskEntry.has_loaded in",
-    "field TaskEntry.target in",
-    "field TaskEntry.has_rejected in",
-    "field TaskEntry.emitted_until in",
-    "variant Report:Outage in crates/component/src/checkpoint/message.rs",
-    "variant Report:Output in crates/component/src/checkpoint/message.rs",
-    "variant Command:Outage in crates/component/src/checkpoint/message.rs",
-    "field SplitEntry.history in",
-    "variant Event:Changed in crates/engine/src/checkpoint/coordinator.rs",
-    "variant Report:Changed in crates/component/src/checkpoint/message.rs",
-    "api::squall_runtime::host::run now takes 3 parameters instead of 2",
-];
+const INTERNAL_CHANGES: [&str; 0] = [];
 
 /// Fails if a change since `commit` can break a program.
 pub fn run(commit: &str) -> Result<(), Error> {
@@ -76,28 +59,27 @@ fn compare(check: &Cmd, log: &Path) -> Result<(), Error> {
 
     let report = std::fs::read_to_string(log).map_err(file_error)?;
     print!("{report}");
-    if result.is_err() && lists_only_internal_changes(&report) {
+    if result.is_err() && lists_only(&INTERNAL_CHANGES, &report) {
         println!("No library for users re-exports these items.");
         return Ok(());
     }
     result
 }
 
-fn lists_only_internal_changes(report: &str) -> bool {
+fn lists_only(accepted: &[&str], report: &str) -> bool {
     let lists = report.split("Failed in:\n").skip(1);
     let changes = lists.flat_map(|list| list.lines().take_while(|line| !line.is_empty() && !line.contains("Summary")));
     let changes: Vec<_> = changes.map(str::trim).collect();
 
     // Without any change, the checker itself has failed.
-    !changes.is_empty() && changes.iter().all(|change| INTERNAL_CHANGES.iter().any(|known| change.starts_with(known)))
+    !changes.is_empty() && changes.iter().all(|change| accepted.iter().any(|known| change.starts_with(known)))
 }
 
 /// Returns rustdoc's description of the packages in `tree`.
 ///
 /// The checker could run rustdoc itself, but it would ignore `Cargo.lock` and compile the dependencies for each package.
 fn describe(metadata: &Metadata, tree: &Path) -> Result<Linked, Error> {
-    let exists = |name: &&str| tree.join("crates").join(name.trim_start_matches("squall-")).exists();
-    let packages: Vec<_> = PACKAGES.into_iter().chain(SOURCES.into_iter().filter(exists)).collect();
+    let packages: Vec<_> = PACKAGES.into_iter().chain(SOURCES).collect();
 
     // Cargo does not track the JSON files, so it could keep those of the other tree.
     let docs = empty_folder(metadata.target_directory.join("doc"))?;
@@ -141,12 +123,13 @@ mod tests {
 
     #[test]
     fn only_the_listed_changes_are_accepted() {
-        let known = format!("Failed in:\n  {}:32\n", INTERNAL_CHANGES[0]);
+        let accepted = ["field TaskInfo.sleeper in"];
+        let known = format!("Failed in:\n  {}:32\n", accepted[0]);
         let other = "  variant Next:Later in crates/component/src/api/spout.rs:9\n";
 
-        assert!(lists_only_internal_changes(&format!("{known}\n     Summary semver requires new major version")));
-        assert!(!lists_only_internal_changes(&format!("{known}{other}")));
-        assert!(!lists_only_internal_changes(&format!("{known}\nFailed in:\n{other}")));
-        assert!(!lists_only_internal_changes("error: cannot read the file"));
+        assert!(lists_only(&accepted, &format!("{known}\n     Summary semver requires new major version")));
+        assert!(!lists_only(&accepted, &format!("{known}{other}")));
+        assert!(!lists_only(&accepted, &format!("{known}\nFailed in:\n{other}")));
+        assert!(!lists_only(&accepted, "error: cannot read the file"));
     }
 }
