@@ -13,6 +13,14 @@ pub(crate) fn decode<V>(form: &Form, bytes: &[u8]) -> Option<serde_json::Value>
 where
     V: Serialize + DeserializeOwned + Send + 'static,
 {
+    serde_json::to_value(read::<V>(form, bytes)?).ok()
+}
+
+/// Decodes a stored value, if its table has values of the type `V`.
+pub(crate) fn read<V>(form: &Form, bytes: &[u8]) -> Option<V>
+where
+    V: Serialize + DeserializeOwned + Send + 'static,
+{
     let fits = *form != Form::UNKNOWN && *form == state_entry::<(), V>().value;
-    serde_json::to_value(fits.then(|| decode_value::<V>(bytes).ok())??).ok()
+    if fits { decode_value(bytes).ok() } else { None }
 }

@@ -4,13 +4,28 @@ use std::collections::BTreeMap;
 
 use squall::{Value, decode_value};
 use squall_sql::physical::Accumulator;
-use squall_types::topology::Form;
+use squall_types::topology::{Form, StateLayout};
 
+use crate::aggregate::group_json;
 use crate::decoder::{Decoder, decode};
 use crate::window::{Paged, Pane, Panes, Session, Sessions};
 
 /// Converts a stored value to JSON. Returns `None` if it has no field names and its form is not a known one.
 pub fn state_json(form: &Form, bytes: &[u8]) -> Option<serde_json::Value> {
+    key_state_json(form, bytes, &[], None)
+}
+
+/// Like [`state_json`], and adds the result of an aggregate's group if the bolt's `layout` describes it.
+pub fn key_state_json(
+    form: &Form,
+    bytes: &[u8],
+    key: &[Value],
+    layout: Option<&StateLayout>,
+) -> Option<serde_json::Value> {
+    if let Some(group) = group_json(form, bytes, key, layout) {
+        return Some(group);
+    }
+
     let common: [Decoder; 10] = [
         decode::<i64>,
         decode::<u64>,

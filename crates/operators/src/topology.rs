@@ -11,7 +11,7 @@ use squall_sql::physical::{
 use squall_types::topology::settings::{EARLIER_STATE, SAME_KEY, STATE_LAYOUT};
 use squall_types::topology::{Component, Execution, Kind};
 
-use crate::aggregate::{AggregateBolt, Partial, PartialBolt};
+use crate::aggregate::{AggregateBolt, Partial, PartialBolt, describe_result};
 use crate::builtin::add;
 use crate::call::CallBolt;
 use crate::changes::{self, CHANGES, Constants, CurrentBolt, MapChanges, OverBolt, PairBolt, TemporalBolt};
@@ -104,7 +104,7 @@ impl Instance<'_> {
         if is_blocking {
             bolt = bolt.blocking();
         }
-        bolt = describe_state(bolt, node);
+        bolt = describe_state(bolt, node, index + 1 == self.plan.nodes.len());
 
         for input in &node.inputs {
             for (component, stream) in self.streams(node, input) {
@@ -258,8 +258,9 @@ fn planned<T>(setup: Setup, shape: T) -> Planned<T> {
 }
 
 /// Records the meaning of a node's keyed state, by which a restore or an update decides whether the state fits.
-fn describe_state<'a>(mut bolt: BoltDeclarer<'a>, node: &PhysicalNode) -> BoltDeclarer<'a> {
-    let Some((layout, version)) = node.state_layout().zip(node.state_version()) else { return bolt };
+fn describe_state<'a>(mut bolt: BoltDeclarer<'a>, node: &PhysicalNode, is_last: bool) -> BoltDeclarer<'a> {
+    let Some((mut layout, version)) = node.state_layout().zip(node.state_version()) else { return bolt };
+    layout.result = describe_result(node, is_last);
     bolt = bolt.state_version(version, version).set(&STATE_LAYOUT, layout);
 
     let earlier = BTreeMap::from_iter(node.earlier_versions());

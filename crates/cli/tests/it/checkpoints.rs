@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use squall::store::Swap;
 use squall::{S3Store, Secret};
 use squall_test_servers::{S3, wait_for};
@@ -100,6 +100,44 @@ impl Project {
         written.sort_unstable();
         assert!(written.iter().copied().eq(numbers), "{output} has {} rows from {}", written.len(), written[0]);
     }
+}
+
+#[test]
+fn the_state_of_a_group_has_its_accumulators_and_its_result() {
+    let project = Project::new(String::new());
+    let write = |calls: &str| {
+        let file = format!(
+            "name = 'sums'\n\
+             spout.s = {{ type = 'file', path = 'in.jsonl', fields = {{ k = 'text', n = 'int', x = 'float', d = 'decimal' }} }}\n\
+             bolt.q.sql = 'SELECT k AS shop, {calls} FROM s GROUP BY k'\n\
+             sink.out = {{ type = 'stdout', input = 'q' }}\n"
+        );
+        std::fs::write(project.path("sums.toml"), file).unwrap();
+        project.run("run sums.toml --state state", 0);
+        project.json("state --state state q --for-key a")["tables"][0]["entries"][0].clone()
+    };
+    project.append("in.jsonl", "{\"k\":\"a\",\"n\":1,\"x\":0.5,\"d\":1}\n{\"k\":\"a\",\"n\":4,\"x\":2.5,\"d\":2}\n");
+
+    let calls = "count(*) AS orders, sum(n) + 1 AS more, avg(x) AS mean, sum(d) AS price, regr_count(n, x) AS pairs";
+    let entry = write(calls);
+    let accumulators = entry["accumulators"].as_array().unwrap();
+    assert_eq!(accumulators[0], json!({ "Count": 2 }));
+    assert_eq!(accumulators[1], json!({ "IntSum": { "sum": 5, "count": 2 } }));
+    assert_eq!(accumulators[2], json!({ "FloatSum": { "sum": 3.0, "count": 2 } }));
+    assert_eq!(accumulators[3]["DecimalSum"]["count"], 2);
+
+    let price = &accumulators[3]["DecimalSum"]["sum"];
+    let mut result = json!({ "shop": "a", "orders": 2, "sum(n)": 5, "mean": 1.5, "price": price, "pairs": 2 });
+    assert_eq!(entry["result"], result);
+    let keys = Vec::from_iter(entry.as_object().unwrap().keys().map(String::as_str));
+    for key in ["calls", "checksum", "expires", "has_removals", "rows"] {
+        assert!(keys.contains(&key), "{entry}");
+    }
+
+    // The group has had no row since the update, so it lacks the new aggregate.
+    project.append("in.jsonl", "{\"k\":\"b\"}\n");
+    result["least"] = Value::Null;
+    assert_eq!(write(&format!("min(n) AS least, {calls}"))["result"], result);
 }
 
 #[test]

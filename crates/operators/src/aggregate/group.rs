@@ -157,7 +157,7 @@ impl Call {
     }
 
     /// Returns the [kind](Aggregate::state_kind) of the aggregates that the call could belong to.
-    fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         if let Stored::Distinct(_) = self.stored { "set" } else { self.total.kind() }
     }
 

@@ -10,22 +10,19 @@ use squall_sql::physical::{Accumulator, Aggregation, DecimalSum};
 
 use super::arguments::Slot;
 use super::group::{self, Shape, Stored, Stores};
-use crate::decoder::{Decoder, decode};
 use crate::keyed::{COUNTS, Counts, Keyed};
 use crate::legacy;
 use crate::setup::Setup;
 use crate::total::ExactSum;
 use crate::total::Total;
 
-pub(super) const DECODER: Decoder = decode::<Group>;
-
 /// Stands for the rows that a group has not counted. A window may retract some of them, which must not empty the group.
 const UNCOUNTED_ROWS: i64 = 1 << 62;
 
 /// A group whose results were upserts.
 #[derive(Serialize, Deserialize)]
-struct Group {
-    accumulators: Vec<Accumulator>,
+pub(super) struct Group {
+    pub accumulators: Vec<Accumulator>,
     expires: Option<i64>,
 }
 

@@ -6,6 +6,7 @@
 
 mod arguments;
 mod group;
+mod inspect;
 mod latest;
 mod legacy;
 mod pages;
@@ -24,6 +25,7 @@ use squall_sql::physical::{Emit, GroupAggregate};
 
 use self::arguments::Arguments;
 use self::group::{Changes, Group, Outcome, Shape, Stores};
+pub(crate) use self::inspect::{describe_result, group_json};
 use self::latest::Latest;
 use self::legacy::Released;
 use self::pages::{DistinctPages, Page};
@@ -37,7 +39,7 @@ use crate::keyed::Counts;
 use crate::setup::Planned;
 use crate::values::is_identical;
 
-pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>, decode::<Page>, legacy::DECODER];
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Page>];
 
 /// The key of the one group of a query without keys.
 const GLOBAL_KEY: [Value; 1] = [Value::Null];

@@ -11,6 +11,7 @@ mod paged;
 mod regression;
 mod removal;
 
+use serde::{Deserialize, Serialize};
 use squall_types::{DataType, Decimal, FromValue as _, Value};
 
 pub use accumulator::Accumulator;
@@ -22,8 +23,8 @@ pub(crate) use ordered::{Collect, Order};
 use crate::functions::param::MAX_ITEMS;
 use crate::functions::{decimal, unbounded};
 
-/// An aggregate function, resolved for its argument's type.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// An aggregate function, resolved for its argument's type. Checkpoints store it as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Function {
     Count,
     SumInt,
@@ -53,8 +54,7 @@ pub(crate) enum Function {
         is_last: bool,
     },
     Collect(Collect, Order),
-    /// The name of a statistic of two variables.
-    Regression(&'static str),
+    Regression(#[serde(deserialize_with = "regression::deserialize_statistic")] regression::Statistic),
 }
 
 /// The names of the aggregate functions of one variable.
@@ -269,7 +269,7 @@ pub enum AggregateError {
 }
 
 /// An aggregate call of a query. All aggregates ignore null arguments.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Aggregate {
     function: Function,
     distinct: bool,

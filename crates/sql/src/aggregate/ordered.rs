@@ -60,8 +60,8 @@ pub(super) fn part(argument: &Value, index: usize) -> &Value {
     argument.as_list().and_then(|items| items.get(index)).unwrap_or(&Value::Null)
 }
 
-/// The result that is built from all values of a group.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// The result that is built from all values of a group. Checkpoints store it as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Collect {
     List,
     JsonArray,

@@ -1,6 +1,7 @@
 //! Statistics of two variables. Their argument is the list `[y, x]`.
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 use squall_types::Value;
 
 /// The names of the statistics.
@@ -18,6 +19,14 @@ pub(super) const STATISTICS: [&str; 12] = [
     "regr_sxy",
     "regr_syy",
 ];
+
+/// One of [`STATISTICS`]. With the alias, serde does not try to borrow the name from its input.
+pub(super) type Statistic = &'static str;
+
+pub(super) fn deserialize_statistic<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Statistic, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    STATISTICS.into_iter().find(|known| *known == name).ok_or_else(|| D::Error::unknown_variant(&name, &STATISTICS))
+}
 
 /// The means of some pairs, and the sums of the products of their differences from the means. This type is stored.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -26,6 +26,10 @@ pub struct StateLayout {
     /// The aggregates or columns that the state holds, in their stored order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<LayoutPart>,
+    /// The operator's description of the result that a key's state stands for. It serves only to show that state, so
+    /// an update may change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<serde_json::Value>,
 }
 
 /// The value of a field of a [`StateLayout`].
@@ -69,7 +73,14 @@ pub enum LayoutMismatch {
 impl StateLayout {
     /// Creates a layout without fields or parts.
     pub fn new(operator: &str, format: u32, revision: u32) -> Self {
-        Self { operator: operator.to_owned(), format, revision, fields: BTreeMap::new(), parts: Vec::new() }
+        Self {
+            operator: operator.to_owned(),
+            format,
+            revision,
+            fields: BTreeMap::new(),
+            parts: Vec::new(),
+            result: None,
+        }
     }
 
     /// Sets a field.

@@ -4,8 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use squall::store::StoreError;
 use squall_runtime::checkpoint::format::{Checkpoint, Item, KeyState, Manifest};
 use squall_runtime::checkpoint::storage::Hold;
+use squall_types::topology::StateLayout;
 
 use super::SourceArgs;
 use super::source::{Source, no_checkpoint};
@@ -38,13 +40,16 @@ pub async fn run(args: &StateArgs, session: &mut Session) -> Result<ExitCode, Cl
     let (checkpoint, hold) = hold(&source).await?;
     let read = async {
         let manifest = Manifest::read(source.store.clone(), &checkpoint).await?;
-        manifest.inspect(&source.store, &args.bolt, &key, LIMIT + 1).await
+        let tables = manifest.inspect(&source.store, &args.bolt, &key, LIMIT + 1).await?;
+        Ok::<_, StoreError>((tables, manifest.layout_of(&args.bolt).cloned()))
     };
     let read = tokio::time::timeout(READ_TIMEOUT, read).await;
     // Ignore errors, because a hold expires after an hour.
     let _ = hold.release().await;
-    let tables = read.map_err(|_| no_checkpoint("the checkpoint store does not answer"))?;
-    session.show(&Shown { tables: tables.map_err(|error| source.explain(error))?, checkpoint, key: json!(key) })
+
+    let read = read.map_err(|_| no_checkpoint("the checkpoint store does not answer"))?;
+    let (tables, layout) = read.map_err(|error| source.explain(error))?;
+    session.show(&Shown { checkpoint, key, tables, layout })
 }
 
 /// Protects the newest checkpoint from deletion.
@@ -61,28 +66,30 @@ async fn hold(source: &Source) -> Result<(Checkpoint, Hold), CliError> {
 
 struct Shown {
     checkpoint: Checkpoint,
-    key: Value,
+    key: Vec<squall::Value>,
     tables: Vec<KeyState>,
+    layout: Option<StateLayout>,
 }
 
-/// Returns a table's first entries. A value of an unknown type is described by its size.
-fn entries(table: &KeyState) -> Vec<Value> {
-    let show = |item: &Item| match item {
-        Item::Value(bytes) => {
-            squall_operators::state_json(&table.form, bytes).unwrap_or_else(|| json!({ "encoded_bytes": bytes.len() }))
-        }
-        Item::Timer(at) => json!(at.to_string()),
-    };
-    table.items.iter().take(LIMIT).map(show).collect()
+impl Shown {
+    /// Returns a table's first entries. A value of an unknown type is described by its size.
+    fn entries(&self, table: &KeyState) -> Vec<Value> {
+        let show = |item: &Item| match item {
+            Item::Value(bytes) => squall_operators::key_state_json(&table.form, bytes, &self.key, self.layout.as_ref())
+                .unwrap_or_else(|| json!({ "encoded_bytes": bytes.len() })),
+            Item::Timer(at) => json!(at.to_string()),
+        };
+        table.items.iter().take(LIMIT).map(show).collect()
+    }
 }
 
 impl View for Shown {
     fn text(&self, _: bool) -> String {
         let (number, taken) = (self.checkpoint.id.number, utc(self.checkpoint.taken_at_ms));
-        let mut lines = vec![format!("key {} in checkpoint {number}, taken at {taken}", self.key)];
+        let mut lines = vec![format!("key {} in checkpoint {number}, taken at {taken}", json!(self.key))];
         for table in &self.tables {
             lines.push(format!("{}:", table.table));
-            lines.extend(entries(table).iter().map(|entry| format!("  {entry}")));
+            lines.extend(self.entries(table).iter().map(|entry| format!("  {entry}")));
             lines.extend((table.items.len() > LIMIT).then(|| "  and more".to_owned()));
         }
         lines.extend(self.tables.is_empty().then(|| "no state; a value must have the type of its column".to_owned()));
@@ -90,8 +97,10 @@ impl View for Shown {
     }
 
     fn json(&self) -> Value {
-        let table =
-            |it: &KeyState| json!({ "name": &*it.table, "entries": entries(it), "has_more": it.items.len() > LIMIT });
+        let table = |it: &KeyState| {
+            let has_more = it.items.len() > LIMIT;
+            json!({ "name": &*it.table, "entries": self.entries(it), "has_more": has_more })
+        };
         json!({
             "checkpoint": self.checkpoint.id.number, "taken_at_ms": self.checkpoint.taken_at_ms, "key": self.key,
             "tables": self.tables.iter().map(table).collect::<Vec<_>>(),

@@ -26,7 +26,7 @@ pub(super) struct ComponentEntry {
     format: StateFormat,
     pub tables: Tables,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    layout: Option<StateLayout>,
+    pub layout: Option<StateLayout>,
 }
 
 /// The grouping of a component's inputs, with the number of key fields.

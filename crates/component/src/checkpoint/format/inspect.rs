@@ -7,7 +7,7 @@ use squall_engine::hash::key_hash;
 pub use squall_state::Item;
 use squall_state::{Pool, PoolOptions};
 use squall_types::cluster::checkpoint_files::STORED_FORM;
-use squall_types::topology::Form;
+use squall_types::topology::{Form, StateLayout};
 use squall_types::{Value, codes};
 
 use super::disk::local_error;
@@ -25,6 +25,11 @@ pub struct KeyState {
 }
 
 impl Manifest {
+    /// Returns the layout of a bolt's keyed state, if the checkpoint records one.
+    pub fn layout_of(&self, bolt: &str) -> Option<&StateLayout> {
+        self.components.iter().find(|it| it.id() == bolt)?.layout.as_ref()
+    }
+
     /// Returns up to `limit` entries of a key from each of a bolt's tables that contains the key. Downloads only the
     /// segments that can hold the key's group.
     ///
