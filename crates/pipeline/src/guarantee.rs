@@ -57,7 +57,7 @@ impl Pipeline {
         let (level, reasons) = match connector.commits() {
             Commits::AfterCheckpoints(visibility) if has_checkpoints => ("exactly once", vec![visibility]),
             Commits::AfterCheckpoints(_) => ("at least once", vec![repeats, "enable [checkpoints] for exactly once"]),
-            Commits::Immediately(_) if has_checkpoints && self.reading(sink).is_some() => {
+            Commits::Immediately(_) if has_checkpoints && self.writes_changes(sink) => {
                 ("at least once", vec![repeats, "changes are written after each checkpoint"])
             }
             Commits::Immediately(reason) => ("at least once", vec![repeats, reason]),
@@ -71,8 +71,13 @@ impl Pipeline {
 
         // Such a process completes no checkpoint.
         let awaits_checkpoints =
-            matches!(connector.commits(), Commits::AfterCheckpoints(_)) || self.reading(sink).is_some();
+            matches!(connector.commits(), Commits::AfterCheckpoints(_)) || self.writes_changes(sink);
         connector.is_fenced() || self.has_checkpoints() && awaits_checkpoints
+    }
+
+    /// Returns `true` if a sink's rows come from net changes, for which it waits until their checkpoint is durable.
+    fn writes_changes(&self, sink: &Component) -> bool {
+        self.reading(sink).is_some() || self.follows_changes(sink)
     }
 
     /// Returns the components whose rows can reach `sink`.

@@ -1,9 +1,9 @@
 //! The Python tutorial and examples, and the choice of an interpreter.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use squall_test_servers::{python_with_pystorm, with_uv};
+use squall_test_servers::{python_with_pystorm, wait_for, with_uv};
 
 use crate::pipeline::Folder;
 
@@ -145,4 +145,56 @@ fn a_function_that_asks_for_changes_gets_each_row_with_its_weight() {
     assert_eq!(failure(folder.command("test t.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
     let refusal = failure(&mut folder.command("check unasked.toml")).unwrap();
     assert!(refusal.contains("set `changes = true`"), "{refusal}");
+}
+
+#[test]
+fn a_rollback_leaves_no_row_behind_a_script_or_an_alert_that_reads_changes() {
+    let script = "
+import os, time
+
+def copy(row):
+    return {'n': row['n'], 'weight': row['squall.weight']}
+
+def hold(row):
+    open('held', 'w').close()
+    while os.path.exists('hold'):
+        time.sleep(0.01)
+    return {'n': row['n']}
+";
+    // While `slow` holds a change, its checkpoint cannot complete.
+    let file = r#"name = "t"
+parallelism = 1
+spout.s = { type = "file", path = "in.jsonl", fields = { k = "text" } }
+bolt.q.sql = "SELECT k, count(*) AS n FROM s GROUP BY k"
+bolt.p = { type = "python", input = "q", script = "f.py", function = "copy", changes = true, fields = { n = "int", weight = "int" } }
+bolt.single = { type = "alert", input = "q", key = ["k"], when = "n = 1" }
+bolt.states.sql = "SELECT state FROM single"
+bolt.slow = { type = "python", input = "p", script = "f.py", function = "hold", fields = { n = "int" } }
+sink.changes = { type = "stdout", input = "p" }
+sink.alerts = { type = "stdout", input = "states" }
+sink.rest = { type = "file", input = "slow", path = "rest.jsonl" }
+"#;
+    let row = "{\"k\":\"a\"}\n";
+    let folder = Folder::with(&[("f.py", script), ("t.toml", file), ("in.jsonl", row), ("hold", "")]);
+    let run = || {
+        let mut command = folder.command("run t.toml --state state");
+        command.env("PATH", std::env::var_os("PATH").unwrap()).stdout(Stdio::piped());
+        command
+    };
+
+    let mut first = run().spawn().unwrap();
+    wait_for("the first change", || folder.path("held").metadata());
+    first.kill().unwrap();
+    std::fs::remove_file(folder.path("hold")).unwrap();
+    let before = first.wait_with_output().unwrap();
+
+    folder.append("in.jsonl", row);
+    let after = run().output().unwrap();
+    assert!(after.status.success(), "{after:?}");
+
+    let output = String::from_utf8([before.stdout, after.stdout].concat()).unwrap();
+    let count = |part: &str| output.matches(part).count();
+    assert_eq!(count(r#"{"n":2,"weight":1}"#), 1, "{output}");
+    assert_eq!(count(r#"{"n":1,"weight":1}"#), count(r#"{"n":1,"weight":-1}"#), "{output}");
+    assert_eq!(count("firing"), count("resolved"), "{output}");
 }

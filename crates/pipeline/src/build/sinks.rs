@@ -70,7 +70,7 @@ impl Builder<'_> {
             _ => connector.add(&mut self.topology, &declared, &self.pipeline.declared_sinks(self.plan))?,
         };
         sink = sink.parallelism(parallelism).tasks(tasks);
-        if self.plan.reading(component).is_some() {
+        if self.plan.reading(component).is_some() || self.pipeline.follows_changes(component) {
             // After a rollback, nothing would remove a row that was written before its checkpoint.
             sink = sink.config(DEFER_SETTING, true);
         }

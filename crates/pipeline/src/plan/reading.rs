@@ -1,5 +1,7 @@
 //! Decides how each sink, view and alert reads an updating result.
 
+use std::collections::BTreeSet;
+
 use squall::Column;
 use squall_connectors::registry::OptionError;
 use squall_operators::Delivery;
@@ -102,5 +104,24 @@ impl Pipeline {
             }
             Kind::Source { .. } | Kind::Query { .. } => None,
         }
+    }
+
+    /// Returns `true` if a bolt before `sink`, such as an alert or a script, turns net changes into appended rows.
+    ///
+    /// Net changes depend on where the barriers fall, so a replay need not repeat such a row, or emit the one that undoes
+    /// it. Rejected and late rows do not count, because no later row undoes them.
+    pub(crate) fn follows_changes(&self, sink: &Component) -> bool {
+        let mut streams: BTreeSet<&String> = sink.inputs.iter().collect();
+
+        for component in self.components.iter().rev() {
+            if !streams.contains(&component.id) {
+                continue;
+            }
+            if self.reading(component).is_some() {
+                return true;
+            }
+            streams.extend(&component.inputs);
+        }
+        false
     }
 }

@@ -32,6 +32,27 @@ fn a_reader_that_cannot_remove_rows_is_refused() {
 }
 
 #[test]
+fn only_the_sinks_that_changes_reach_wait_for_checkpoints() {
+    let rest = "[bolt.low]\ntype = 'alert'\ninput = 'q'\nkey = ['k']\nwhen = 'n < 0'\n\
+                [bolt.states]\nsql = 'SELECT k, state FROM low'\n\
+                [bolt.negative]\ntype = 'alert'\ninput = 's'\nkey = ['k']\nwhen = 'n < 0'\n\
+                [sink.direct]\ntype = 'stdout'\ninput = 'low'\n\
+                [sink.indirect]\ntype = 'stdout'\ninput = 'states'\n\
+                [sink.appended]\ntype = 'stdout'\ninput = 'negative'\n\
+                [sink.errors]\ntype = 'stdout'\ninput = 'low.rejected'";
+    let builder = valid(&file(TOP, rest), &[]).local(1, true).unwrap();
+
+    let mut waiting = Vec::new();
+    for component in &builder.topology().components {
+        if component.config.contains_key(squall::DEFER_SETTING) {
+            waiting.push(component.id.as_str());
+        }
+    }
+    waiting.sort_unstable();
+    assert_eq!(waiting, ["direct", "indirect"]);
+}
+
+#[test]
 fn an_order_without_effect_is_reported() {
     let sql = "SELECT k, count(*) AS c FROM s GROUP BY k ORDER BY c";
     let sink = |option: &str| file(sql, &format!("[sink.out]\ninput = 'q'\ntype = 'stdout'\n{option}"));
