@@ -132,14 +132,26 @@ impl PartialFile {
         let size = self.file.as_file().metadata()?.len();
 
         if let Err(PersistError { error, file }) = self.file.persist_noclobber(&self.target) {
-            if error.kind() == io::ErrorKind::AlreadyExists || self.target.symlink_metadata().is_ok() {
+            if error.kind() == io::ErrorKind::AlreadyExists {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
-            // Fall back to a plain rename, because some file systems support neither exclusive renames nor hard links.
-            file.persist(&self.target)?;
+            // Some file systems support neither exclusive renames nor hard links.
+            reserve_and_rename(file, &self.target)?;
         }
         Ok(size)
     }
+}
+
+/// Moves a file with a plain rename. It first creates `target`, so that the rename replaces nobody else's file.
+fn reserve_and_rename(file: NamedTempFile, target: &Path) -> io::Result<()> {
+    create(target, true)?;
+
+    if let Err(failure) = file.persist(target) {
+        // Ignore this error, because the first one is the cause.
+        let _ = std::fs::remove_file(target);
+        return Err(failure.error);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -184,6 +196,21 @@ mod tests {
         std::fs::write(&target, "old").unwrap();
         assert_eq!(partial.keep().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(PartialFile::begin(&target, false).err().unwrap().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!((std::fs::read(&target).unwrap(), names(dir.path()).len()), (b"old".to_vec(), 1));
+    }
+
+    #[test]
+    fn a_plain_rename_replaces_no_file_either() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("x");
+        let rename = |text: &str| {
+            let mut file = NamedTempFile::new_in(dir.path()).unwrap();
+            file.write_all(text.as_bytes()).unwrap();
+            reserve_and_rename(file, &target)
+        };
+
+        rename("old").unwrap();
+        assert_eq!(rename("new").unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!((std::fs::read(&target).unwrap(), names(dir.path()).len()), (b"old".to_vec(), 1));
     }
 }

@@ -20,7 +20,7 @@ use crate::{Certificates, Port, install};
 /// The parts of the server. Each listens on an HTTP port and a gRPC port.
 const PARTS: [&str; 4] = ["s3", "filer", "master", "volume"];
 
-/// An S3 service on loopback, with one bucket and one access key.
+/// An S3 service on loopback, with one bucket.
 #[derive(Debug)]
 pub struct S3 {
     /// Declared first, so that the server stops before its directory is deleted.
@@ -36,6 +36,8 @@ impl S3 {
     pub const BUCKET: &str = "squall";
     /// The ID of the access key.
     pub const ACCESS_KEY_ID: &str = "test-id";
+    /// The ID of a second access key, which has the same secret and may only write.
+    pub const WRITER_KEY_ID: &str = "writer-id";
     /// The secret of the access key.
     pub const SECRET_ACCESS_KEY: &str = "test-secret";
 
@@ -43,9 +45,13 @@ impl S3 {
     pub fn start() -> Self {
         let directory = tempfile::tempdir().expect("create the server's directory");
         let (path, ports) = (directory.path(), PARTS.map(|_| [Port::reserve(), Port::reserve()]));
-        let key = format!(r#"{{"accessKey":"{}","secretKey":"{}"}}"#, Self::ACCESS_KEY_ID, Self::SECRET_ACCESS_KEY);
-        let identity = format!(r#"{{"name":"test","credentials":[{key}],"actions":["Read","Write","List"]}}"#);
-        fs::write(path.join("s3.json"), format!(r#"{{"identities":[{identity}]}}"#)).expect("write the access key");
+        let identity = |id: &str, actions: &str| {
+            let key = format!(r#"{{"accessKey":"{id}","secretKey":"{}"}}"#, Self::SECRET_ACCESS_KEY);
+            format!(r#"{{"name":"{id}","credentials":[{key}],"actions":[{actions}]}}"#)
+        };
+        let full = identity(Self::ACCESS_KEY_ID, r#""Read","Write","List""#);
+        let writer = identity(Self::WRITER_KEY_ID, r#""Write""#);
+        fs::write(path.join("s3.json"), format!(r#"{{"identities":[{full},{writer}]}}"#)).expect("write the keys");
         let certificates = Certificates::create(path);
         let mut server = Self { process: None, ports, tls_port: Port::reserve(), certificates, directory };
         server.restart();

@@ -105,6 +105,14 @@ impl S3Client {
         Ok(Self { bucket: build(settings, &keys, transport.clone())?, transport, settings: settings.clone(), keys })
     }
 
+    /// Makes multipart uploads conditional. One whose object exists then fails to complete, with
+    /// [`Precondition`](object_store::Error::Precondition), unless the service ignores the condition.
+    pub fn without_overwrites(mut self) -> Result<Self, StoreError> {
+        self.transport.protects_objects = true;
+        self.bucket = build(&self.settings, &self.keys, self.transport.clone())?;
+        Ok(self)
+    }
+
     /// Returns the number of bytes that the client has transferred, which shows whether requests make progress.
     pub fn transferred(&self) -> u64 {
         self.transport.transferred()

@@ -32,11 +32,13 @@ pub(super) struct Transport {
     client: reqwest::Client,
     stall: Duration,
     transferred: Arc<AtomicU64>,
+    /// Whether a multipart upload may complete only if its object does not exist. The library has no such option.
+    pub(super) protects_objects: bool,
 }
 
 impl Transport {
     pub(super) fn new(client: reqwest::Client, stall: Duration) -> Self {
-        Self { client, stall, transferred: Arc::default() }
+        Self { client, stall, transferred: Arc::default(), protects_objects: false }
     }
 
     /// Returns the number of body bytes that all requests have sent or received.
@@ -45,7 +47,12 @@ impl Transport {
     }
 
     pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        if self.protects_objects && completes_upload(&parts) {
+            // The signature need not cover this header.
+            parts.headers.insert(http::header::IF_NONE_MATCH, http::HeaderValue::from_static("*"));
+        }
+
         let mut request = self.client.request(parts.method, parts.uri.to_string()).headers(parts.headers);
         let (content, sent) = (body.collect().await?.to_bytes(), Arc::new(AtomicU64::new(0)));
         if content.len() <= PIECE_BYTES {
@@ -86,6 +93,12 @@ impl Transport {
         });
         HttpResponseBody::new(reqwest::Body::wrap_stream(pieces).map_err(convert))
     }
+}
+
+/// Returns `true` for `CompleteMultipartUpload`, the only request of an upload that takes a condition.
+fn completes_upload(request: &http::request::Parts) -> bool {
+    let mut parameters = request.uri.query().unwrap_or_default().split('&');
+    request.method == http::Method::POST && parameters.any(|parameter| parameter.starts_with("uploadId="))
 }
 
 fn stalled() -> io::Error {

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
 
 use squall_test_servers::{Postgres, S3, wait_for};
 
@@ -157,4 +160,59 @@ fn a_backup_in_s3_is_verified_and_restored_to_a_master() {
         site.run(&format!("masters restore {name} --data-dir damaged")).expect(1, "SQ6523");
         assert!(!site.path("damaged").exists());
     }
+}
+
+/// Returns the endpoint of a service that ignores `If-None-Match`. It renames that header, and passes requests to `s3`.
+fn ignoring_conditions(s3: &S3) -> String {
+    const HEADER: &[u8] = b"if-none-match";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let address = s3.address();
+
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut server = TcpStream::connect(&address).unwrap();
+            let mut responses = server.try_clone().unwrap();
+            let mut back = client.try_clone().unwrap();
+            thread::spawn(move || io::copy(&mut responses, &mut back));
+
+            thread::spawn(move || {
+                let mut buffer = vec![0; 64 << 10];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    if let Some(at) = buffer[..length].windows(HEADER.len()).position(|bytes| bytes == HEADER) {
+                        buffer[at] = b'x';
+                    }
+                    server.write_all(&buffer[..length]).unwrap();
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    endpoint
+}
+
+#[test]
+fn a_key_that_may_only_write_replaces_no_backup() {
+    let s3 = S3::start();
+    let site = Site::start(1);
+    let back_up = |endpoint: &str, arguments: &str| -> Ran {
+        let mut command = site.command(&format!("masters backup --s3-endpoint {endpoint} {arguments}"));
+        command.env("AWS_ACCESS_KEY_ID", S3::WRITER_KEY_ID).env("AWS_SECRET_ACCESS_KEY", S3::SECRET_ACCESS_KEY);
+        run(&mut command, "")
+    };
+    // The pipeline's package makes a full backup large enough for several parts.
+    site.write("in.jsonl", "{\"key\":1}\n");
+    site.write("sales.toml", &counter("sales"));
+    site.run("apply sales.toml").expect(0, "");
+    site.await_text("sales.jsonl", "\"n\":1");
+    s3.put("b/old", "the old backup");
+
+    back_up(&s3.endpoint(), "s3://squall/b/old").expect(1, "b/old already exists");
+    back_up(&s3.endpoint(), "--full s3://squall/b/old").expect(1, "b/old already exists");
+    back_up(&ignoring_conditions(&s3), "s3://squall/b/old").expect(1, "ignores conditional writes");
+    back_up(&s3.endpoint(), "s3://squall/b/new").expect(0, "wrote backup");
+
+    assert_eq!(s3.download("b", &site.path("copy")), ["new", "old"]);
+    assert_eq!(site.read("copy/old"), "the old backup");
+    site.run("masters restore copy/new --data-dir restored").expect(0, "");
 }

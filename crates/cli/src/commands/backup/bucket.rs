@@ -50,9 +50,11 @@ mod client {
     use std::fs::File;
     use std::io::{self, Read as _, Write as _};
     use std::path::Path;
+    use std::sync::Arc;
 
     use futures_util::StreamExt as _;
-    use object_store::{Error, MultipartUpload, ObjectStoreExt as _};
+    use object_store::path::Path as Key;
+    use object_store::{Error, ObjectStoreExt as _};
     use squall::store::StoreError;
     use squall::{S3Client, S3Store};
 
@@ -61,18 +63,21 @@ mod client {
     /// S3 allows 10,000 parts, each of at least 5 MiB.
     const MAX_PARTS: u64 = 10_000;
     const MIN_PART_BYTES: u64 = 16 << 20;
+    /// The name of the object with which conditional writes are tested.
+    const PROBE: &str = ".squall-probe";
 
     /// The object that holds a backup.
     pub struct Object {
-        client: S3Client,
+        client: Arc<S3Client>,
         url: String,
-        key: object_store::path::Path,
+        key: Key,
     }
 
     impl Object {
         pub(super) fn new(settings: &S3Store, url: &str, key: &str) -> Result<Self, CliError> {
-            let key = object_store::path::Path::parse(key).map_err(StoreError::permanent)?;
-            Ok(Self { client: S3Client::new(settings, None)?, url: url.to_owned(), key })
+            let key = Key::parse(key).map_err(StoreError::permanent)?;
+            let client = S3Client::new(settings, None)?.without_overwrites()?;
+            Ok(Self { client: Arc::new(client), url: url.to_owned(), key })
         }
 
         fn failed(&self, what: &'static str, error: &Error) -> CliError {
@@ -83,41 +88,81 @@ mod client {
             CliError::File { what, path: self.url.clone().into(), source }
         }
 
-        /// Fails if the object exists.
-        pub async fn require_absent(&self) -> Result<(), CliError> {
+        /// Fails if the object exists, or if an upload could replace it.
+        pub async fn check_target(&self) -> Result<(), CliError> {
             match self.client.bucket.head(&self.key).await {
                 Ok(_) => Err(CliError::Exists(self.url.clone().into())),
-                // A key that may only write cannot tell.
-                Err(Error::NotFound { .. } | Error::PermissionDenied { .. }) => Ok(()),
+                Err(Error::NotFound { .. }) => Ok(()),
+                // The object may exist, so only the upload's condition protects it.
+                Err(Error::PermissionDenied { .. }) => self.require_conditional_writes().await,
                 Err(error) => Err(self.failed("write", &error)),
             }
         }
 
-        /// Uploads a file. The object appears only when it is complete.
+        /// Fails unless the service refuses to replace an object. Some services ignore the condition.
+        async fn require_conditional_writes(&self) -> Result<(), CliError> {
+            let (folder, _) = self.url.rsplit_once('/').unwrap_or_default();
+            let mut key: Vec<_> = self.key.parts().collect();
+            key.pop();
+            key.push(PROBE.into());
+            let probe =
+                Self { client: self.client.clone(), url: format!("{folder}/{PROBE}"), key: Key::from_iter(key) };
+
+            // The probe stays, because the key may not delete it. Only the first backup to a folder needs two writes.
+            for _ in 0..2 {
+                match probe.create(std::iter::once(Ok(PROBE.into()))).await {
+                    Ok(()) => {}
+                    Err(CliError::Exists(_)) => return Ok(()),
+                    Err(error) => return Err(error),
+                }
+            }
+
+            let cause = format!(
+                "cannot tell whether {} exists, because the key may not read it and the service ignores conditional \
+                 writes; use a key that may read and list the bucket",
+                self.url
+            );
+            Err(StoreError::permanent(cause).into())
+        }
+
+        /// Uploads a file. The object appears only when it is complete, and only if it does not exist by then.
         pub async fn upload(&self, path: &Path) -> Result<(), CliError> {
+            let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
+            let file = File::open(path).map_err(unreadable)?;
+            let bytes = file.metadata().map_err(unreadable)?.len();
+            let part_bytes = bytes.div_ceil(MAX_PARTS).max(MIN_PART_BYTES);
+
+            let read_part = |_| {
+                let mut part = Vec::new();
+                (&file).take(part_bytes).read_to_end(&mut part).map_err(unreadable)?;
+                Ok(part)
+            };
+            self.create((0..bytes.div_ceil(part_bytes)).map(read_part)).await
+        }
+
+        /// Creates the object with a multipart upload, whatever its size, so that the probe tests the same request.
+        async fn create(&self, parts: impl Iterator<Item = Result<Vec<u8>, CliError>>) -> Result<(), CliError> {
             let upload = self.client.bucket.put_multipart(&self.key).await;
             let mut upload = upload.map_err(|error| self.failed("write", &error))?;
 
-            let sent = self.send(path, &mut *upload).await;
+            let sent = async {
+                for part in parts {
+                    upload.put_part(part?.into()).await.map_err(|error| self.failed("write", &error))?;
+                }
+
+                match upload.complete().await {
+                    Ok(_) => Ok(()),
+                    Err(Error::Precondition { .. }) => Err(CliError::Exists(self.url.clone().into())),
+                    Err(error) => Err(self.failed("write", &error)),
+                }
+            };
+
+            let sent = sent.await;
             if sent.is_err() {
                 // Ignore this error, because the first one is the cause.
                 let _ = upload.abort().await;
             }
             sent
-        }
-
-        async fn send(&self, path: &Path, upload: &mut dyn MultipartUpload) -> Result<(), CliError> {
-            let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
-            let file = File::open(path).map_err(unreadable)?;
-            let part_bytes = file.metadata().map_err(unreadable)?.len().div_ceil(MAX_PARTS).max(MIN_PART_BYTES);
-
-            loop {
-                let mut part = Vec::new();
-                if (&file).take(part_bytes).read_to_end(&mut part).map_err(unreadable)? == 0 {
-                    return upload.complete().await.map(drop).map_err(|error| self.failed("write", &error));
-                }
-                upload.put_part(part.into()).await.map_err(|error| self.failed("write", &error))?;
-            }
         }
 
         /// Downloads the object to a new file.
@@ -153,7 +198,7 @@ mod client {
             Err(StoreError::permanent("this program has no S3 client; build it with the cargo feature `s3`").into())
         }
 
-        pub async fn require_absent(&self) -> Result<(), CliError> {
+        pub async fn check_target(&self) -> Result<(), CliError> {
             match *self {}
         }
 

@@ -67,7 +67,7 @@ pub async fn run(args: &BackupArgs, session: &mut Session) -> Result<ExitCode, C
     let (bytes, copied) = match args.bucket.object(&args.file)? {
         None => write(&args.file, args.full, session).await?,
         Some(object) => {
-            object.require_absent().await?;
+            object.check_target().await?;
             let folder = temporary_folder(&std::env::temp_dir())?;
             let path = folder.path().join("backup");
 
