@@ -149,13 +149,19 @@ fn issue_daemon(identity: Identity, daemon: &DaemonCert) -> Result<CertFiles, Cl
 }
 
 fn issue(identity: Identity, hosts: Vec<String>, days: u32, dir: &Path) -> Result<CertFiles, CliError> {
+    let name = identity.name().to_owned();
+    let subject = identity.to_string();
+    let request = Request { identity, hosts, now: now(), valid_for: good_for(days) };
+    if let Some((cert, key)) = super::enroll::reissue(dir, &request)? {
+        return Ok(CertFiles { cert, key, subject });
+    }
+
     let read = |name: &str| {
         let path = dir.join(name);
         std::fs::read_to_string(&path).map_err(|source| CliError::File { what: "read", path, source })
     };
     let authority = Authority::from_pem(&read("ca.crt")?, &read("ca.key")?)?;
-    let (name, subject) = (identity.name().to_owned(), identity.to_string());
-    let issued = authority.issue(&Request { identity, hosts, now: now(), valid_for: good_for(days) })?;
+    let issued = authority.issue(&request)?;
     let files = write(dir, &name, &issued, subject)?;
     if authority.expires_at() < now().plus(good_for(days)) {
         eprintln!("warning: the CA expires at {}, before this certificate", authority.expires_at().utc());

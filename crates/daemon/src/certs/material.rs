@@ -149,7 +149,10 @@ impl MaterialError {
             Self::MissingUsage { .. } => "reissue the certificate with clientAuth, and for a daemon also serverAuth",
             Self::OtherIdentity { .. } => "install this daemon's own certificate, or restart it to change its identity",
             Self::KeyMismatch { .. } => "use the key that was issued with the certificate",
-            Self::Expired { .. } => "renew the certificate with `squall certs issue`, or correct this machine's clock",
+            Self::Expired { .. } => {
+                "correct this machine's clock, or renew the certificate with `squall certs issue … --dir DIR`; a node \
+                 of `squall join` without a master renews its own if it starts while the masters are running"
+            }
             Self::Untrusted { .. } => {
                 "use the ca.crt that signed the certificate, or reissue it with this cluster's CA"
             }

@@ -30,7 +30,7 @@ pub use expiry::{CertificateIssue, Expiry};
 pub use fault::{End, TlsFault};
 pub use identity::{Identity, NODE_AUTHORITY, NotAnIdentity, PeerIdentity};
 pub use material::{Material, MaterialError};
-pub use nodes::{JoinSecret, NODE_VALIDITY, NodeCertificate, NodeKey};
+pub use nodes::{JoinSecret, NODE_VALIDITY, NodeCertificate, NodeKey, has_node_authority};
 pub(crate) use prefixed::Prefixed;
 pub use reload::DaemonCertificate;
 pub use rustls::time_provider::{DefaultTimeProvider, TimeProvider};

@@ -57,6 +57,7 @@ pub struct NodeCertificate {
     pub key: Fingerprint,
     /// The daemon that the certificate names.
     pub identity: Identity,
+    valid_from: UnixMillis,
     expires_at: UnixMillis,
 }
 
@@ -65,7 +66,9 @@ impl NodeCertificate {
     pub(super) fn from_der(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok().filter(|(_, it)| is_from_node_authority(it))?;
         let key = Fingerprint::from_bytes(Sha256::of(certificate.public_key().raw));
-        Some(Self { key, identity: Identity::of(der).ok()?, expires_at: not_after(der)? })
+        let seconds = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
+        let valid_from = UnixMillis::new(seconds.saturating_mul(1_000));
+        Some(Self { key, identity: Identity::of(der).ok()?, valid_from, expires_at: not_after(der)? })
     }
 
     /// Parses a certificate in PEM. Returns `None` if another authority has issued it.
@@ -73,10 +76,22 @@ impl NodeCertificate {
         Self::from_der(&CertificateDer::from_pem_slice(text.as_bytes()).ok()?)
     }
 
-    /// Returns `true` if the certificate should be renewed.
-    pub fn is_due(&self, now: UnixMillis) -> bool {
-        self.expires_at < now.plus(RENEW_BEFORE)
+    /// Returns `true` if `now` is within the certificate's validity period.
+    pub fn is_valid(&self, now: UnixMillis) -> bool {
+        (self.valid_from..=self.expires_at).contains(&now)
     }
+
+    /// Returns `true` if the certificate should be renewed. That includes one from a clock that was ahead.
+    pub fn is_due(&self, now: UnixMillis) -> bool {
+        !self.is_valid(now) || self.expires_at < now.plus(RENEW_BEFORE)
+    }
+}
+
+/// Returns `true` if the text of a CA file has the certificate of a nodes' authority.
+pub fn has_node_authority(text: &str) -> bool {
+    // The authority has issued its own certificate.
+    let mut certificates = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
+    certificates.any(|der| X509Certificate::from_der(&der).is_ok_and(|(_, it)| is_from_node_authority(&it)))
 }
 
 /// A token with which a node recognises its cluster, and proves that it may join.
@@ -150,6 +165,24 @@ mod tests {
         assert!(!certificate.is_due(NOW.plus(DAY * 94)));
         assert!(certificate.is_due(NOW.plus(DAY * 96)));
         assert!(NodeCertificate::from_pem(&certify("own", "squall:worker:x", &key)).is_none());
+    }
+
+    #[test]
+    fn a_certificate_that_is_not_yet_valid_is_due() {
+        let key = NodeKey::generate().unwrap();
+        let certificate = NodeCertificate::from_pem(&certify(NODE_AUTHORITY, "squall:worker:x", &key)).unwrap();
+        let minutes_before = |minutes: u64| UnixMillis::new(NOW.get() - minutes * 60_000);
+
+        assert!(!certificate.is_due(minutes_before(4)));
+        assert!(certificate.is_due(minutes_before(6)));
+    }
+
+    #[test]
+    fn an_operators_own_ca_is_not_a_nodes_authority() {
+        let authority = |name| Authority::generate(name, NOW, DAY).unwrap().cert;
+
+        assert!(has_node_authority(&(authority("own") + &authority(NODE_AUTHORITY))));
+        assert!(!has_node_authority(&authority("own")));
     }
 
     #[test]

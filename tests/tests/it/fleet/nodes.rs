@@ -3,7 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use squall_daemon::certs::{Authority, DAY, JoinSecret, NodeKey, Request};
+use squall_daemon::certs::{Authority, DAY, JoinSecret, NodeCertificate, NodeKey, Request};
+use squall_test_servers::wait_for;
 use squall_types::cluster::UnixMillis;
 
 use super::site::{Site, run};
@@ -64,29 +65,85 @@ fn a_worker_learns_of_later_masters_and_a_lost_node_is_replaced() {
     await_worker(&site, "n1", true);
 }
 
+/// The daemons of a cluster in which only `n1` runs a master.
+const DAEMONS: [(u8, &str); 3] = [(1, "master"), (1, "worker"), (2, "worker")];
+
+fn now() -> UnixMillis {
+    UnixMillis::ZERO.plus(SystemTime::now().duration_since(UNIX_EPOCH).unwrap())
+}
+
+/// Gives a daemon a certificate that lasts a year from `start`.
+fn certify(site: &Site, (number, role): (u8, &str), start: UnixMillis) {
+    let authority = Authority::from_pem(&site.read("n1/ca.crt"), &site.read("n1/authority.key")).unwrap();
+    let key = NodeKey::from_pem(&site.read(&format!("n{number}/{role}.key"))).unwrap();
+    let identity = format!("squall:{role}:n{number}").parse().unwrap();
+
+    let request = Request { identity, hosts: vec![site.host(number)], now: start, valid_for: DAY * 365 };
+    site.write(&format!("n{number}/{role}.crt"), &authority.certify(&request, &key.public()).unwrap());
+}
+
+fn await_renewal(site: &Site) {
+    for (number, role) in DAEMONS {
+        let file = format!("n{number}/{role}.crt");
+        wait_for(&file, || match NodeCertificate::from_pem(&site.read(&file)) {
+            Some(certificate) if certificate.is_valid(now()) => Ok(()),
+            _ => Err("it is missing or not valid"),
+        });
+    }
+
+    await_worker(site, "n1", true);
+    await_worker(site, "n2", true);
+    site.until("status", |it| it["health"] == "green");
+}
+
 #[test]
-fn nodes_renew_certificates_that_have_expired_while_they_were_off() {
+fn nodes_renew_certificates_that_are_expired_not_yet_valid_or_missing() {
+    let mut site = Site::start(1);
+    site.join(2, &site.token(""));
+    await_worker(&site, "n2", true);
+    let ahead = now().plus(DAY * 100);
+
+    for start in [Some(UnixMillis::ZERO.plus(DAY)), Some(ahead), None] {
+        site.stop(1);
+        site.stop(2);
+        for daemon @ (number, role) in DAEMONS {
+            match start {
+                Some(start) => certify(&site, daemon, start),
+                None => std::fs::remove_file(site.path(&format!("n{number}/{role}.crt"))).unwrap(),
+            }
+        }
+
+        site.start_node(1, "init");
+        await_worker(&site, "n1", true);
+        site.join(2, "");
+        await_renewal(&site);
+    }
+
+    // The files look like this after a clock that was ahead is corrected.
+    for daemon in DAEMONS {
+        certify(&site, daemon, ahead);
+    }
+    await_renewal(&site);
+}
+
+#[test]
+fn certs_issue_renews_a_nodes_own_certificate_and_keeps_its_key() {
     let mut site = Site::start(1);
     site.join(2, &site.token(""));
     await_worker(&site, "n2", true);
     site.stop(1);
-    site.stop(2);
+    let key = site.read("n1/master.key");
+    certify(&site, (1, "master"), now().plus(DAY * 100));
 
-    let authority = Authority::from_pem(&site.read("n1/ca.crt"), &site.read("n1/authority.key")).unwrap();
-    let long_ago = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() - DAY * 2;
-    for (number, role) in [(1, "master"), (1, "worker"), (2, "worker")] {
-        let key = NodeKey::from_pem(&site.read(&format!("n{number}/{role}.key"))).unwrap();
-        let identity = format!("squall:{role}:n{number}").parse().unwrap();
-        let request =
-            Request { identity, hosts: vec![site.host(number)], now: UnixMillis::ZERO.plus(long_ago), valid_for: DAY };
-        site.write(&format!("n{number}/{role}.crt"), &authority.certify(&request, &key.public()).unwrap());
-    }
+    let issue = |what: &str| site.run(&format!("certs issue {what} --host {}", site.host(1)));
+    issue("master --name n3 --dir n1").expect(2, "holds the node n1");
+    issue("worker --name n2 --dir n2").expect(2, "delete its worker.crt");
+    issue("master --name n1 --dir n1").expect(0, "n1/master.crt");
 
+    assert!(NodeCertificate::from_pem(&site.read("n1/master.crt")).unwrap().is_valid(now()));
+    assert_eq!(site.read("n1/master.key"), key);
     site.start_node(1, "init");
-    await_worker(&site, "n1", true);
-    site.join(2, "");
-    site.await_log(2, "renewed");
-    site.until("status", |it| it["health"] == "green");
+    await_renewal(&site);
 }
 
 #[test]

@@ -4,64 +4,159 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_daemon::certs::{self, Authority, DefaultTimeProvider, Identity, NODE_VALIDITY, NodeCertificate, NodeKey};
+use squall_daemon::certs::{
+    self, Authority, DefaultTimeProvider, Identity, NODE_VALIDITY, NodeCertificate, NodeKey, has_node_authority,
+};
 use squall_daemon::chain;
 use squall_daemon::config::TlsFiles;
 use squall_master::config::{AuthorityFiles, MasterConfig};
 use squall_proto::v1;
 use squall_proto::v1::nodes_client::NodesClient;
+use squall_types::codes;
 use squall_worker::config::WorkerConfig;
+use tokio::time::{Instant, sleep};
 
 use super::background::Background;
 use crate::client::{Client, now, on_runtime};
 use crate::error::CliError;
 use crate::file::{read_text, replace};
 
+/// The interval at which the files are checked. A step of the clock can make a certificate invalid at any time.
+const POLL: Duration = Duration::from_secs(2);
+/// The further wait after a failed renewal.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The interval at which a certificate that is still valid may be renewed. By a clock that is far ahead of the
+/// leader's, even a new one is due.
 const INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Renews the certificates that are due, now and then every hour. A node thus starts even after they have expired.
+/// The certificates to renew, besides those that are missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Due,
+    Invalid,
+}
+
+/// A daemon that trusts the nodes' authority.
+struct Holder {
+    files: TlsFiles,
+    /// The identity for a certificate that is missing.
+    identity: Identity,
+    host: String,
+    issuer: Issuer,
+}
+
+enum Issuer {
+    /// The authority's key is on this machine.
+    Local(AuthorityFiles),
+    /// The leader certifies the key that this worker joined with.
+    Leader(Box<WorkerConfig>),
+}
+
+/// Renews the certificates that are missing or due, before the daemons start and then while they run.
 pub(super) fn keep_renewed(
     master: Option<&MasterConfig>,
     worker: &WorkerConfig,
 ) -> Result<Option<Background>, CliError> {
-    if worker.tls_files().and_then(|files| certificate(&files)).is_none() {
+    let holders = holders(master, worker);
+    if holders.is_empty() {
         return Ok(None);
     }
-    on_runtime(async {
-        renew(master, worker).await;
-        Ok(())
-    })?;
+    on_runtime(async { Ok(renew_all(&holders, Scope::Due).await) })?;
 
-    let master = master.cloned();
-    let worker = worker.clone();
     Ok(Some(Background::spawn(async move || {
+        let mut next_round = Instant::now() + INTERVAL;
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            renew(master.as_ref(), &worker).await;
+            sleep(POLL).await;
+
+            let mut scope = Scope::Invalid;
+            if Instant::now() >= next_round {
+                scope = Scope::Due;
+                next_round = Instant::now() + INTERVAL;
+            }
+            if !renew_all(&holders, scope).await {
+                sleep(RETRY_DELAY).await;
+            }
         }
     })))
 }
 
-async fn renew(master: Option<&MasterConfig>, worker: &WorkerConfig) {
+fn holders(master: Option<&MasterConfig>, worker: &WorkerConfig) -> Vec<Holder> {
     let authority = master.and_then(MasterConfig::authority_files);
-    let host = worker.advertised(worker.listen).host().to_owned();
+    let mut holders = Vec::new();
 
-    for files in master.and_then(MasterConfig::tls_files).into_iter().chain(worker.tls_files()) {
-        let Some(old) = certificate(&files).filter(|it| it.is_due(now())) else { continue };
-        let issued = match &authority {
-            Some(authority) => sign(authority, old.identity, &host, &files.key),
-            None => request(worker, &files, old.identity.name()).await,
-        };
-
-        match issued.and_then(|text| replace(&files.cert, &text, false)) {
-            Ok(()) => tracing::info!("renewed {}", files.cert.display()),
-            Err(error) => tracing::warn!("cannot renew {}: {}", files.cert.display(), chain(&error)),
-        }
+    if let Some(master) = master
+        && let Some(files) = master.tls_files()
+        && let Some(authority) = &authority
+    {
+        holders.push(Holder {
+            files,
+            identity: Identity::Master(master.called(master.listen)),
+            host: master.advertised(master.listen).host().to_owned(),
+            issuer: Issuer::Local(authority.clone()),
+        });
     }
+    if let Some(files) = worker.tls_files() {
+        holders.push(Holder {
+            files,
+            identity: Identity::Worker(worker.name_at(worker.listen)),
+            host: worker.advertised(worker.listen).host().to_owned(),
+            issuer: authority.map_or_else(|| Issuer::Leader(Box::new(worker.clone())), Issuer::Local),
+        });
+    }
+
+    holders.retain(|holder| read_text(&holder.files.ca).is_ok_and(|text| has_node_authority(&text)));
+    holders
 }
 
-fn certificate(files: &TlsFiles) -> Option<NodeCertificate> {
-    NodeCertificate::from_pem(&read_text(&files.cert).ok()?)
+/// Returns `false` if a renewal has failed.
+async fn renew_all(holders: &[Holder], scope: Scope) -> bool {
+    let mut has_succeeded = true;
+    for holder in holders {
+        let Some(identity) = holder.needs_renewal(scope) else { continue };
+
+        let path = holder.files.cert.display();
+        match holder.renew(identity).await {
+            Ok(()) => tracing::info!("renewed {path}"),
+            Err(error) => {
+                tracing::warn!("cannot renew {path}: {}", chain(&error));
+                has_succeeded = false;
+            }
+        }
+    }
+    has_succeeded
+}
+
+impl Holder {
+    /// Returns the identity to certify, or `None` if the file stays. A certificate of another authority always does.
+    fn needs_renewal(&self, scope: Scope) -> Option<Identity> {
+        if self.files.cert.try_exists().is_ok_and(|exists| !exists) {
+            return Some(self.identity.clone());
+        }
+
+        let old = NodeCertificate::from_pem(&read_text(&self.files.cert).ok()?)?;
+        let is_needed = match scope {
+            Scope::Due => old.is_due(now()),
+            Scope::Invalid => !old.is_valid(now()),
+        };
+        is_needed.then_some(old.identity)
+    }
+
+    async fn renew(&self, identity: Identity) -> Result<(), CliError> {
+        let text = match &self.issuer {
+            Issuer::Local(authority) => sign(authority, identity, &self.host, &self.files.key)?,
+            Issuer::Leader(worker) => request(worker, &self.files, identity.name()).await?,
+        };
+
+        // The leader's wrong clock must not cost this worker a certificate that still works.
+        if !NodeCertificate::from_pem(&text).is_some_and(|new| new.is_valid(now())) {
+            return Err(CliError::Unusable {
+                code: codes::CERT_EXPIRED,
+                what: "the new certificate is not valid now, because this clock differs from the leader's".to_owned(),
+                next: "correct the clock that is wrong".to_owned(),
+            });
+        }
+        replace(&self.files.cert, &text, false)
+    }
 }
 
 /// Returns the public half of the key in a file.

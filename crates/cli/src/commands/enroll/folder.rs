@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall_daemon::certs::{Identity, NodeKey};
+use squall_daemon::certs::{Authority, Identity, NodeKey, Request, has_node_authority};
 use squall_daemon::chain;
 use squall_master::config::AuthorityFiles;
 use toml::Value;
@@ -12,7 +12,7 @@ use toml::Value;
 use super::addresses;
 use super::machine::{Machine, MachineArgs, WORKER_OFFSET, unusable};
 use crate::client::Output;
-use crate::commands::daemon::{self, Background, DaemonArgs, NodeArgs};
+use crate::commands::daemon::{self, Background, DaemonArgs, NodeArgs, NodeConfig};
 use crate::error::CliError;
 use crate::file;
 
@@ -30,6 +30,16 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(super) struct Folder(PathBuf);
+
+/// Serves `squall certs issue` if `dir` is a node's folder, and returns the paths of the certificate and its key.
+pub fn reissue(dir: &Path, request: &Request) -> Result<Option<(PathBuf, PathBuf)>, CliError> {
+    let folder = Folder(dir.to_owned());
+    // An operator's own CA can be next to a configuration with the same name.
+    if !folder.is_set_up() || !file::read_text(&folder.path(CA)).is_ok_and(|text| has_node_authority(&text)) {
+        return Ok(None);
+    }
+    folder.reissue(request).map(Some)
+}
 
 impl Folder {
     pub(super) fn of(args: &MachineArgs) -> Result<Self, CliError> {
@@ -85,6 +95,40 @@ impl Folder {
             self.write(&format!("{role}.crt"), &certificate)?;
         }
         Ok(())
+    }
+
+    /// Replaces the certificate of one of the node's daemons, and returns the paths of it and of its key. The key
+    /// stays, because the masters know the daemon by it.
+    fn reissue(&self, request: &Request) -> Result<(PathBuf, PathBuf), CliError> {
+        let root = self.0.display();
+        if !self.path(NODE_CONFIG).exists() {
+            return Err(unusable(
+                format!("the node in {root} runs no master, so it cannot issue certificates"),
+                "delete its worker.crt; the node then gets a new one from the masters",
+            ));
+        }
+
+        let NodeConfig { master, worker } = daemon::node_config(&self.path(NODE_CONFIG))?;
+        let own = match request.identity {
+            Identity::Master(_) => Identity::Master(master.config.called(master.config.listen)),
+            Identity::Worker(_) => Identity::Worker(worker.config.name_at(worker.config.listen)),
+            Identity::User { .. } => {
+                return Err(unusable("the nodes' authority certifies no users", "use `squall tokens create` instead"));
+            }
+        };
+        if own != request.identity {
+            return Err(unusable(
+                format!("{root} holds the node {}, and no other node's key", own.name()),
+                "pass that --name, or add a node with `squall tokens join`",
+            ));
+        }
+
+        let role = own.kind();
+        let authority =
+            Authority::from_pem(&file::read_text(&self.path(CA))?, &file::read_text(&self.path(AUTHORITY_KEY))?)?;
+        let certificate = format!("{role}.crt");
+        self.write(&certificate, &authority.certify(request, &self.public_key(role)?)?)?;
+        Ok((self.path(&certificate), self.path(&format!("{role}.key"))))
     }
 
     fn quoted(&self, name: &str) -> Value {

@@ -7,6 +7,7 @@ mod join;
 mod machine;
 mod tokens;
 
+pub use folder::reissue;
 pub use init::{InitArgs, init};
 pub use join::{JoinArgs, join};
 pub use tokens::{join_token, revoke};
