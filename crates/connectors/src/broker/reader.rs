@@ -69,6 +69,11 @@ pub(crate) trait Session: Sized + 'static {
     /// Measures the messages that wait at the broker. Called every second.
     async fn backlog(&self, task: &Task) -> Result<Backlog, Fault>;
 
+    /// Looks for a loss when the task stops, if [`backlog`](Self::backlog) is what finds losses.
+    async fn check_at_stop(&self, _: &Task) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Returns the time after which the broker gives an unacknowledged message to another consumer, if it does.
     fn lease(&self) -> Option<Duration>;
 
@@ -124,6 +129,8 @@ impl From<Stored> for Position {
 )]
 pub(crate) struct Task {
     pub index: usize,
+    /// The number of tasks that have a session.
+    pub tasks: usize,
     /// `None` outside a cluster.
     pub ownership: Option<Ownership>,
     pub has_event_time: bool,
@@ -353,10 +360,15 @@ impl<S: Session> Reader<S> {
         };
 
         // A process that has been replaced still has its connection, and hands its messages to the successor.
-        if served.is_ok() || self.shared.task.check_ownership().is_err() {
-            self.shared.ack_watch.answer(session.close(&unacked.into_inner().all())).await?;
+        if served.is_err() && self.shared.task.check_ownership().is_ok() {
+            return served;
         }
-        served
+
+        let watch = &self.shared.ack_watch;
+        let checked =
+            if served.is_ok() { watch.answer(session.check_at_stop(&self.shared.task)).await } else { served };
+        watch.answer(session.close(&unacked.into_inner().all())).await?;
+        checked
     }
 
     /// Reads chunks while there is room for them. Returns only with an error.

@@ -99,6 +99,7 @@ impl<S: Session> Source for BrokerSource<S> {
         let new_watch = || Watch::new(S::server(&self.options), context.health());
         let task = Task {
             index: context.task_index(),
+            tasks: splits,
             ownership: Ownership::new(context.fencing(), context.stored_name(), context.task_index()),
             has_event_time: self.has_event_time,
             has_connected: false.into(),

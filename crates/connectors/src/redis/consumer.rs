@@ -2,26 +2,33 @@
 //!
 //! It first reads the entries that are pending under its name, and then new ones. In between, it claims entries that
 //! other members have stopped renewing.
+//!
+//! Each read of new entries is sent together with the requests that show what it has skipped. A blocking read would be
+//! served long after the first of them, so a task waits with `XREAD`, which does not move the group.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::time::Duration;
 
-use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, Value, cmd};
 use serde::{Deserialize, Serialize};
 use squall::Timestamp;
 use squall_formats::write_json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::trimming::{EntryId, Loss, Observation, Progress};
-use super::{RedisSourceOptions, Start, failed, owners, refused};
+use super::info::{self, ObservedRead, unexpected};
+use super::trimming::{EntryId, Group, Loss, Progress};
+use super::{RedisSourceOptions, Start, failed, marks, owners};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
 
 const DEFAULT_CLAIM_AFTER: Duration = Duration::from_secs(10);
 const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which a task leaves new entries to the task whose turn it is.
+const HEAD_START: Duration = Duration::from_millis(5);
 /// The number of entries in the first read, when their size is unknown.
 const FIRST_COUNT: usize = 1;
 /// The ID before all entries.
@@ -29,9 +36,6 @@ const BEGINNING: &str = "0-0";
 
 /// An entry's ID and fields. The fields are nil if the entry was deleted while it was pending.
 type Entry = (String, Value);
-
-/// An answer of `XINFO`.
-type Info = HashMap<String, Value>;
 
 /// The group as the task last saw it.
 #[derive(Serialize, Deserialize)]
@@ -65,14 +69,14 @@ pub(super) struct Consumer {
     claim_at: Cell<Instant>,
     /// The number of entries to read at once. Redis cannot limit a read by size.
     count: Cell<usize>,
+    /// The unacknowledged entries that Redis no longer has. The task has a [mark](marks) while there are any.
+    deleted: RefCell<HashSet<String>>,
+    /// The index of the task.
+    task: usize,
 }
 
 async fn query<T: FromRedisValue>(connection: &MultiplexedConnection, command: &Cmd) -> Result<T, Fault> {
     command.query_async(&mut connection.clone()).await.map_err(failed)
-}
-
-fn unexpected() -> Fault {
-    Fault::setup("received an unexpected answer; the source needs Redis 7 or later".to_owned())
 }
 
 fn items(value: Value) -> Vec<Value> {
@@ -85,6 +89,20 @@ fn entries(list: Value) -> Result<Vec<Entry>, Fault> {
         _ => Err(unexpected()),
     };
     items(list).into_iter().map(entry).collect()
+}
+
+/// Returns the entries in an answer of `XREADGROUP`.
+fn entries_of_read(answer: Value) -> Result<Vec<Entry>, Fault> {
+    let list = items(answer).pop().and_then(|stream| items(stream).pop());
+    list.map_or(Ok(Vec::new()), entries)
+}
+
+/// Returns the task that gets the first chance to read the entries after `delivered`.
+///
+/// A new entry wakes all tasks. Without turns, the one nearest to the server would take every entry of a quiet stream,
+/// and the others would hold the watermark back.
+fn turn(delivered: EntryId, tasks: usize) -> usize {
+    (xxh3_64(delivered.to_string().as_bytes()) % tasks as u64) as usize
 }
 
 /// Returns the number of entries that should fill the next chunk. It at most doubles, in case entries grow.
@@ -126,34 +144,16 @@ fn count_lost(task: &Task, count: usize) -> Result<(), Fault> {
     task.lose_own(&format!("{count} entries were deleted from the stream before they were processed"), count as u64)
 }
 
-fn entry_id(value: &Value) -> Option<EntryId> {
-    match value {
-        Value::BulkString(id) => EntryId::parse(str::from_utf8(id).ok()?),
-        Value::Array(entry) => entry_id(entry.first()?),
-        _ => None,
+/// Handles the result of a command that keeps a loss for the next run. Its failure must not prevent this run's report.
+fn warn_unless_kept(task: &Task, result: Result<(), Fault>) {
+    if let Err(fault) = result {
+        task.logger.warn(&format!("the next run will continue after the lost entries: {}", fault.message));
     }
 }
 
-fn number(info: &Info, name: &str) -> Option<u64> {
-    if let Value::Int(number) = info.get(name)? { u64::try_from(*number).ok() } else { None }
-}
-
-/// Returns the description of the stream, which is empty if it does not exist, and that of the group if it does.
-async fn describe(
-    connection: &MultiplexedConnection,
-    options: &RedisSourceOptions,
-) -> Result<(Info, Option<Info>), Fault> {
-    let mut both = redis::pipe();
-    both.cmd("XINFO").arg("STREAM").arg(&options.stream).cmd("XINFO").arg("GROUPS").arg(&options.stream);
-    let answers = connection.clone().req_packed_commands(&both, 0, 2).await.map_err(failed)?;
-    if let Some(Value::ServerError(error)) = answers.iter().find(|answer| matches!(answer, Value::ServerError(_))) {
-        let is_missing = error.details().is_some_and(|it| it.contains("no such key"));
-        return if is_missing { Ok(Default::default()) } else { Err(refused(error.code(), error.details())) };
-    }
-    let (stream, groups): (Info, Vec<Info>) =
-        redis::from_redis_value(Value::Array(answers)).map_err(|_| unexpected())?;
-    let name = Value::BulkString(options.group.clone().into_bytes());
-    Ok((stream, groups.into_iter().find(|group| group.get("name") == Some(&name))))
+/// Returns the argument of `ENTRIESREAD`.
+fn entries_read(count: Option<u64>) -> i64 {
+    count.map_or(-1, u64::cast_signed)
 }
 
 /// Creates the group and the stream if necessary. A group that replaces a deleted one continues where that had been.
@@ -162,25 +162,35 @@ async fn create_group(
     options: &RedisSourceOptions,
     task: &Task,
 ) -> Result<(), Fault> {
-    let (stream, None) = describe(connection, options).await? else { return Ok(()) };
+    let (stream, None) = info::describe(connection, options).await? else { return Ok(()) };
+
+    // The group reads the entries after this ID.
     let mut start = match crate::start::time(options.start_at, squall::Clock::system().now()).map(Timestamp::millis) {
-        // The group reads the entries after this ID.
-        Some(millis @ 1..) => format!("{}-{}", millis - 1, u64::MAX),
-        _ if options.start == Start::Latest => "$".to_owned(),
-        _ => BEGINNING.to_owned(),
+        Some(millis @ 1..) => EntryId::last_of(millis.cast_unsigned() - 1),
+        _ if options.start == Start::Latest => stream.generated,
+        _ => EntryId::default(),
     };
 
     let mut deleted = Cursor::load(options, task);
     if let Some(cursor) = &mut deleted {
         let RedisSourceOptions { stream: key, group, .. } = options;
         task.lose(&format!("the stream `{key}` or its group `{group}` was deleted, so unread entries may be lost"), 0)?;
+
         // The IDs of a new stream can start again.
-        let continues = stream.get("last-generated-id").and_then(entry_id) >= Some(cursor.newest);
-        (cursor.progress, cursor.newest) = (None, if continues { cursor.newest } else { EntryId::default() });
-        start = cursor.newest.to_string();
+        start = if stream.generated >= cursor.newest { cursor.newest } else { EntryId::default() };
+        cursor.progress = None;
+        cursor.newest = start;
     }
+
+    // Entries that were deleted from the end of the stream must not look like a loss.
+    if !stream.continues_after(start) {
+        start = start.max(stream.generated);
+    }
+
+    // The count tells other tasks and later runs which entries were already gone.
     let mut create = cmd("XGROUP");
-    create.arg("CREATE").arg(&options.stream).arg(&options.group).arg(start).arg("MKSTREAM");
+    create.arg("CREATE").arg(&options.stream).arg(&options.group).arg(start.to_string()).arg("MKSTREAM");
+    create.arg("ENTRIESREAD").arg(entries_read(stream.passed_at(start)));
     match create.exec_async(&mut connection.clone()).await {
         Err(error) if error.code() != Some("BUSYGROUP") => return Err(failed(error)),
         _ => deleted.inspect(|cursor| task.set_cursor(cursor)),
@@ -200,53 +210,94 @@ impl Consumer {
         command
     }
 
-    async fn observe(&self, connection: &MultiplexedConnection) -> Result<Observation, Fault> {
-        let (stream, Some(group)) = describe(connection, &self.options).await? else {
-            return Err(Fault::outage("the stream or its group no longer exists".to_owned()));
-        };
-        let id = |info: &Info, name: &str| info.get(name).and_then(entry_id);
-        Ok(Observation {
-            added: number(&stream, "entries-added").ok_or_else(unexpected)?,
-            length: number(&stream, "length").ok_or_else(unexpected)?,
-            entries: id(&stream, "first-entry").zip(id(&stream, "last-entry")),
-            delivered: id(&group, "last-delivered-id").ok_or_else(unexpected)?,
-            read: number(&group, "entries-read"),
-            pending: number(&group, "pending").ok_or_else(unexpected)?,
-        })
+    fn progress(&self, task: &Task) -> Option<Progress> {
+        Cursor::load(&self.options, task).and_then(|cursor| cursor.progress)
     }
 
-    /// Looks for a loss since the last call. The next read would skip the lost entries without a trace.
-    async fn check_losses(&self, task: &Task) -> Result<(), Fault> {
-        let observation = self.observe(&self.reading).await?;
-        let (progress, loss) = observation.compare(Cursor::load(&self.options, task).and_then(|it| it.progress));
+    fn save(&self, task: &Task, progress: Progress) {
+        let name = Cursor::name(&self.options);
+        task.set_cursor(&Cursor { name, progress: Some(progress), newest: progress.delivered });
+    }
+
+    /// Applies `on_loss`. A loss of unknown size counts as one entry.
+    fn report(&self, task: &Task, loss: Loss) -> Result<(), Fault> {
         let stream = &self.options.stream;
-        match loss {
-            Some(Loss::Trimmed(count)) => {
-                task.lose(
-                    &format!("{count} entries were trimmed from the stream `{stream}` before they were read"),
-                    count,
-                )?;
+        let (cause, count) = match loss {
+            Loss::Trimmed(count) => {
+                (format!("{count} entries were trimmed from the stream `{stream}` before they were read"), count)
             }
-            Some(Loss::Replaced) => {
-                task.lose(&format!("the stream `{stream}` was replaced, or has lost its end"), 0)?;
-            }
-            None => {}
-        }
-        task.set_cursor(&Cursor {
-            name: Cursor::name(&self.options),
-            progress: Some(progress),
-            newest: progress.delivered,
-        });
-        Ok(())
+            Loss::Deleted => (format!("entries were deleted from the stream `{stream}` before they were read"), 1),
+            Loss::Unknown => (
+                format!("an unknown number of entries were removed from the stream `{stream}` before they were read"),
+                1,
+            ),
+            Loss::Replaced => (format!("the stream `{stream}` was replaced, or has lost its end"), 0),
+        };
+        task.lose(&cause, count)
     }
 
-    /// Reads this consumer's pending entries after an ID, or new entries if it is `>`.
-    async fn read_group(&self, after: &str) -> Result<Vec<Entry>, Fault> {
+    /// Looks for a loss without moving the group. Also returns `true` if there are unread entries.
+    async fn check_group(&self, task: &Task) -> Result<(Progress, bool), Fault> {
+        let observation = info::observe(&self.reading, &self.options).await?;
+        let (progress, loss) = observation.compare(self.progress(task));
+        if let Some(loss) = loss {
+            self.report(task, loss)?;
+        }
+
+        self.save(task, progress);
+        Ok((progress, observation.stream.continues_after(progress.delivered)))
+    }
+
+    /// Returns the command that reads this consumer's pending entries after an ID, or new entries if it is `>`.
+    fn read_group(&self, after: &str) -> Cmd {
         let mut command = cmd("XREADGROUP");
         command.arg("GROUP").arg(&self.options.group).arg(&self.name).arg("COUNT").arg(self.count.get());
-        command.arg("BLOCK").arg(IDLE.as_millis() as u64).arg("STREAMS").arg(&self.options.stream).arg(after);
-        let stream = items(query(&self.reading, &command).await?).pop();
-        stream.and_then(|stream| items(stream).pop()).map_or(Ok(Vec::new()), entries)
+        command.arg("STREAMS").arg(&self.options.stream).arg(after);
+        command
+    }
+
+    /// Waits until the stream has an entry after `id`. Returns `false` if it has none at the deadline.
+    async fn wait_for_entry(&self, id: EntryId, deadline: Instant) -> Result<bool, Fault> {
+        // The limit 0 would mean none.
+        let millis = deadline.saturating_duration_since(Instant::now()).as_millis().max(1) as u64;
+
+        let mut wait = cmd("XREAD");
+        wait.arg("COUNT").arg(1).arg("BLOCK").arg(millis).arg("STREAMS").arg(&self.options.stream).arg(id.to_string());
+        Ok(!items(query(&self.reading, &wait).await?).is_empty())
+    }
+
+    /// Reads new entries, and applies `on_loss` to those that have disappeared since the group had `progress`.
+    async fn read_new(&self, task: &Task, progress: Progress) -> Result<Vec<Entry>, Fault> {
+        self.save(task, progress.during_read());
+        let ObservedRead { answer, before, after } =
+            info::observe_read(&self.reading, &self.options, self.read_group(">")).await?;
+        let entries = entries_of_read(answer)?;
+
+        let (mut progress, loss) = before.compare(Some(progress));
+        if let Some(loss) = loss {
+            if self.options.on_loss == OnLoss::Fail && !entries.is_empty() {
+                self.move_back(task, before.group).await;
+            }
+            self.report(task, loss)?;
+        }
+
+        if let Some((last, _)) = entries.last() {
+            let last = EntryId::parse(last).ok_or_else(unexpected)?;
+            progress = progress.after_read(entries.len() as u64, last, &after);
+        }
+        self.save(task, progress);
+        Ok(entries)
+    }
+
+    /// Moves the group back before a gap that a read has skipped, so that the next run finds the same loss.
+    ///
+    /// The entries of that read are delivered twice. They stay pending, because another task may have them by now.
+    async fn move_back(&self, task: &Task, to: Group) {
+        let mut command = cmd("XGROUP");
+        command.arg("SETID").arg(&self.options.stream).arg(&self.options.group).arg(to.delivered.to_string());
+        command.arg("ENTRIESREAD").arg(entries_read(to.read));
+
+        warn_unless_kept(task, query(&self.reading, &command).await);
     }
 
     /// Takes over entries whose lease has ended. Returns `None` if there are none.
@@ -261,13 +312,19 @@ impl Consumer {
         claim.arg(&self.name).arg(idle).arg(first).arg("COUNT").arg(abandoned.len());
         let mut answer = items(query(&self.reading, &claim).await?).into_iter().skip(1);
         let claimed = entries(answer.next().ok_or_else(unexpected)?)?;
-        count_lost(task, answer.next().map_or(0, |deleted| items(deleted).len()))?;
+
+        let deleted = items(answer.next().ok_or_else(unexpected)?).len();
+        if deleted > 0 && self.options.on_loss == OnLoss::Fail {
+            // The mark makes the next run find the same loss.
+            warn_unless_kept(task, marks::set(&self.reading, &self.options, self.task).await);
+        }
+        count_lost(task, deleted)?;
         Ok(Some(claimed))
     }
 
     async fn next_entries(&self, task: &Task) -> Result<Vec<Entry>, Fault> {
         if let Some(after) = self.recovered.take() {
-            let entries = self.read_group(&after).await?;
+            let entries = entries_of_read(query(&self.reading, &self.read_group(&after)).await?)?;
             if let Some((last, _)) = entries.last() {
                 self.recovered.replace(Some(last.clone()));
                 return Ok(entries);
@@ -280,13 +337,37 @@ impl Consumer {
                 None => self.claim_at.set(Instant::now() + CLAIM_INTERVAL),
             }
         }
-        self.check_losses(task).await?;
-        let entries = self.read_group(">").await?;
-        let newest = entries.last().and_then(|(id, _)| EntryId::parse(id));
-        if let Some((newest, cursor)) = newest.zip(Cursor::load(&self.options, task)) {
-            task.set_cursor(&Cursor { newest, ..cursor });
+
+        let deadline = Instant::now() + IDLE;
+        loop {
+            let (progress, has_unread) = self.check_group(task).await?;
+            if !has_unread {
+                if !self.wait_for_entry(progress.delivered, deadline).await? {
+                    return Ok(Vec::new());
+                }
+                if turn(progress.delivered, task.tasks) != task.index {
+                    sleep(HEAD_START).await;
+                }
+            }
+
+            let entries = self.read_new(task, progress).await?;
+            if !entries.is_empty() || deadline <= Instant::now() {
+                return Ok(entries);
+            }
         }
-        Ok(entries)
+    }
+
+    /// Removes entries from [`deleted`](Self::deleted). Returns `true` if they were the last ones.
+    fn forget_deleted(&self, ids: &[String]) -> bool {
+        let mut deleted = self.deleted.borrow_mut();
+        if deleted.is_empty() {
+            return false;
+        }
+
+        for id in ids {
+            deleted.remove(id);
+        }
+        deleted.is_empty()
     }
 
     fn push(&self, id: &str, fields: &[Value], buffer: &mut Vec<u8>, chunk: &mut Chunk) {
@@ -324,7 +405,8 @@ impl Session for Consumer {
     async fn connect(options: &RedisSourceOptions, task: &Task) -> Result<Self, Fault> {
         let (reading, acking) = (options.client.connect().await?, options.client.connect().await?);
         create_group(&acking, options, task).await?;
-        Ok(Self {
+
+        let consumer = Self {
             options: options.clone(),
             name: format!("squall-{}", task.index),
             reading,
@@ -332,7 +414,14 @@ impl Session for Consumer {
             recovered: RefCell::new(Some(BEGINNING.to_owned())),
             claim_at: Cell::new(Instant::now()),
             count: Cell::new(FIRST_COUNT),
-        })
+            deleted: RefCell::default(),
+            task: task.index,
+        };
+
+        // Pending entries can lie after a gap, so the checks come before they are read.
+        consumer.check_group(task).await?;
+        marks::check(&consumer.acking, options, task).await?;
+        Ok(consumer)
     }
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<String>, Fault> {
@@ -351,6 +440,9 @@ impl Session for Consumer {
     }
 
     async fn ack(&self, ids: &[String]) -> Result<(), Fault> {
+        if self.forget_deleted(ids) {
+            marks::clear(&self.acking, &self.options, self.task).await?;
+        }
         query(&self.acking, self.command("XACK").arg(ids)).await
     }
 
@@ -360,9 +452,9 @@ impl Session for Consumer {
         }
 
         // The progress must be older than the observation.
-        let before = Cursor::load(&self.options, task).and_then(|cursor| cursor.progress);
-        let observation = self.observe(&self.acking).await?;
-        Ok(Backlog { unread: observation.unread(before), unacked: observation.pending })
+        let before = self.progress(task);
+        let observation = info::observe(&self.acking, &self.options).await?;
+        Ok(Backlog { unread: observation.unread(before), unacked: observation.group.pending })
     }
 
     fn lease(&self) -> Option<Duration> {
@@ -370,7 +462,16 @@ impl Session for Consumer {
     }
 
     async fn renew(&self, ids: &[String]) -> Result<(), Fault> {
-        query(&self.acking, self.command("XCLAIM").arg(&self.name).arg(0).arg(ids).arg("JUSTID")).await
+        let renewed: HashSet<String> =
+            query(&self.acking, self.command("XCLAIM").arg(&self.name).arg(0).arg(ids).arg("JUSTID")).await?;
+
+        // The others have been deleted. They are lost only if the task ends before they are processed.
+        let deleted = Vec::from_iter(ids.iter().filter(|id| !renewed.contains(*id)).cloned());
+        if !deleted.is_empty() {
+            self.deleted.borrow_mut().extend(deleted);
+            marks::set(&self.acking, &self.options, self.task).await?;
+        }
+        Ok(())
     }
 
     /// Unprocessed entries stay pending, and the next task with this name reads them first.
@@ -381,7 +482,15 @@ impl Session for Consumer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use super::*;
+
+    #[test]
+    fn every_task_gets_turns_even_if_ids_have_equal_steps() {
+        let turns: HashSet<_> = (0..100).map(|step| turn(EntryId::last_of(step * 1_000), 4)).collect();
+        assert_eq!(turns, HashSet::from([0, 1, 2, 3]));
+    }
 
     #[test]
     fn the_count_grows_slowly_and_shrinks_at_once() {

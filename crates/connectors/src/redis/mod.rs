@@ -2,6 +2,8 @@
 
 mod command;
 mod consumer;
+mod info;
+mod marks;
 mod owners;
 mod sink;
 mod source;

@@ -3,12 +3,10 @@
 //! The label of an owner is a consumer that reads nothing. Its name is `squall-TASK-owner-ID-VERSION`, on which all
 //! releases must agree.
 
-use std::collections::HashMap;
-
 use redis::aio::MultiplexedConnection;
-use redis::{RedisResult, Value, cmd};
+use redis::{RedisResult, cmd};
 
-use super::{RedisSourceOptions, failed};
+use super::{RedisSourceOptions, failed, info};
 use crate::outage::Fault;
 use crate::ownership::Ownership;
 
@@ -20,7 +18,7 @@ pub(super) async fn announce(
     ownership: &Ownership,
 ) -> Result<(), Fault> {
     match replace_labels(&mut connection.clone(), options, consumer, ownership).await {
-        // An ACL may allow only the subcommands that reading needs, and a missing group is reported elsewhere.
+        // An ACL or a full server may refuse the label, and a missing group is reported elsewhere.
         Err(error) if error.code().is_none() => Err(failed(error)),
         _ => ownership.check(),
     }
@@ -42,12 +40,8 @@ async fn replace_labels(
     let prefix = format!("{any_label}{:016x}-", ownership.id());
     let own = format!("{prefix}{}", ownership.version());
 
-    let consumers: Vec<HashMap<String, Value>> = command("XINFO", "CONSUMERS").query_async(connection).await?;
-    let names = consumers.iter().filter_map(|consumer| match consumer.get("name")? {
-        Value::BulkString(name) => str::from_utf8(name).ok(),
-        _ => None,
-    });
-    let labels: Vec<_> = names.filter(|name| name.starts_with(&any_label)).collect();
+    let consumers = info::consumers(connection, options).await?;
+    let labels: Vec<_> = consumers.iter().map(String::as_str).filter(|name| name.starts_with(&any_label)).collect();
 
     let highest = labels.iter().filter_map(|label| label.strip_prefix(&prefix)?.parse().ok()).max();
     if ownership.observe(highest.unwrap_or_default()).is_err() || labels.contains(&own.as_str()) {

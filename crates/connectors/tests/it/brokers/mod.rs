@@ -6,6 +6,8 @@ pub mod mqtt;
 pub mod nats;
 #[cfg(feature = "redis")]
 pub mod redis;
+#[cfg(feature = "redis")]
+mod redis_losses;
 
 use std::collections::BTreeSet;
 use std::ops::Range;

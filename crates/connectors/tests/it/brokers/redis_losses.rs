@@ -1,0 +1,213 @@
+//! Entries that disappear from a Redis stream, against a real server.
+
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use squall_test_servers::{Broker, SchemaRegistry};
+
+use super::redis::{cli, connector};
+use super::{reader, wait_for_ids, wait_for_metric};
+use crate::job::{Job, ids, run_cases, with};
+
+const REPORT: &str = "SQ9012";
+
+#[test]
+fn every_loss_is_reported() {
+    run_cases!(&Broker::redis();
+        a_trim_while_catching_up_from_a_time,
+        a_trim_between_the_check_and_the_read,
+        a_deleted_unread_entry,
+        a_deleted_stream,
+        entries_that_are_trimmed_while_they_are_processed,
+        a_claim_of_deleted_entries_fails_every_run,
+    );
+}
+
+#[test]
+fn no_loss_is_reported_without_one() {
+    run_cases!(&Broker::redis();
+        tasks_that_keep_up_with_a_capped_stream,
+        entries_that_were_removed_before_the_group_existed,
+    );
+}
+
+/// Returns a job that fails at a loss.
+fn strict(broker: &Broker, stream: &str, more: Value) -> Job {
+    reader(connector(broker, json!({ "stream": stream, "group": "g", "on_loss": "fail" })), more)
+}
+
+/// Returns the ID of the entry with a given `id` field. It is `id + 1` seconds after 1970.
+fn entry(id: i64) -> String {
+    format!("{}-0", (id + 1) * 1_000)
+}
+
+/// Adds entries and then runs the commands `then`, in one transaction.
+fn add(broker: &Broker, stream: &str, ids: Range<i64>, then: &[&str]) {
+    let mut transaction = redis::pipe();
+    transaction.atomic();
+    for id in ids {
+        transaction.cmd("XADD").arg(stream).arg(entry(id)).arg("id").arg(id);
+    }
+    for command in then {
+        let (name, arguments) = command.split_once(' ').unwrap();
+        transaction.cmd(name).arg(Vec::from_iter(arguments.split(' ')));
+    }
+    broker.client("redis-cli", &["--pipe"], transaction.get_packed_pipeline());
+}
+
+/// Asserts that the running job fails, and so does the next run. Then starts the job with `"skip"`.
+#[track_caller]
+fn fail_twice_then_skip(job: &mut Job, cause: &str) {
+    for error in [job.wait().unwrap_err(), job.run().unwrap_err()] {
+        assert!(error.contains(cause) && error.contains("on_loss"), "{error}");
+    }
+
+    job.spec.source["on_loss"] = "skip".into();
+    job.start();
+}
+
+fn wait_for_id(job: &Job, id: i64) {
+    job.wait_until("the last row", |job| ids(&job.rows()).contains(&id));
+}
+
+fn a_trim_while_catching_up_from_a_time(broker: &Broker) {
+    for has_checkpoints in [false, true] {
+        let stream = &format!("since_{has_checkpoints}");
+        let mut job = strict(broker, stream, json!({ "start_at": "1970-01-01T00:00:03Z" }));
+        job.spec.checkpoints = has_checkpoints;
+        job.spec.durable = has_checkpoints;
+
+        // The source cannot read past an entry while the registry of its schema is down.
+        let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "id", "type": "int" }] }).to_string();
+        let answers = [("/schemas/ids/1".to_owned(), json!({ "schema": schema }).to_string())];
+        let registry = SchemaRegistry::start(answers.into(), false);
+        registry.set_down(true);
+        let avro = json!({ "format": "avro", "payload_field": "avro", "schema_registry": { "url": registry.url() } });
+        job.spec.source = with(job.spec.source.clone(), avro);
+        for id in 0..10 {
+            cli(broker, &format!(r#"XADD {stream} {} avro "\x00\x00\x00\x00\x01\x00""#, entry(id)));
+        }
+        job.start();
+        job.wait_until("the first read", |job| job.problem("source").is_some());
+
+        cli(broker, &format!("XTRIM {stream} MINID {}", entry(8)));
+        registry.set_down(false);
+        fail_twice_then_skip(&mut job, "an unknown number of entries");
+        job.wait_until("the report", |job| job.log().contains(REPORT) && job.metric("source.lost") > Some(0));
+    }
+}
+
+fn a_trim_between_the_check_and_the_read(broker: &Broker) {
+    let mut job = strict(broker, "burst", json!({}));
+    add(broker, "burst", 0..1, &[]);
+    job.start();
+    wait_for_metric(&job, "acked", 1);
+    job.wait_until("the acknowledgement", |_| cli(broker, "XPENDING burst g").starts_with('0'));
+
+    // This wakes a task that has found nothing wrong, and whose read then skips the gap.
+    add(broker, "burst", 1..101, &["XTRIM burst MAXLEN 10"]);
+    fail_twice_then_skip(&mut job, "90 entries were trimmed");
+    wait_for_id(&job, 100);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(90), "{}", job.log());
+}
+
+fn a_deleted_unread_entry(broker: &Broker) {
+    let mut job = strict(broker, "holes", json!({}));
+    add(broker, "holes", 0..2, &[]);
+    job.start();
+    wait_for_ids(&job, 0..2);
+
+    add(broker, "holes", 2..6, &[&format!("XDEL holes {}", entry(4))]);
+    fail_twice_then_skip(&mut job, "entries were deleted from the stream");
+    wait_for_id(&job, 5);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(1), "{}", job.log());
+}
+
+fn a_deleted_stream(broker: &Broker) {
+    let mut job = strict(broker, "gone", json!({}));
+    job.spec.tasks = Some(2);
+    add(broker, "gone", 0..2, &[]);
+    job.start();
+    wait_for_ids(&job, 0..2);
+
+    add(broker, "gone", 2..4, &["DEL gone"]);
+    let error = job.wait().unwrap_err();
+    assert!(error.contains("was deleted"), "{error}");
+}
+
+fn entries_that_are_trimmed_while_they_are_processed(broker: &Broker) {
+    let hold_and_trim = |stream: &str| {
+        let mut job = strict(broker, stream, json!({ "claim_after": "3s" }));
+        job.spec.gated = true;
+        add(broker, stream, 0..1, &[]);
+        job.start();
+        job.wait_until("a failed row", |job| job.metric("failed") > Some(0));
+
+        cli(broker, &format!("XTRIM {stream} MAXLEN 0"));
+        job.wait_until("a renewal", |_| cli(broker, &format!("XINFO CONSUMERS {stream} g")).contains("trimmed"));
+        job
+    };
+
+    let mut killed = hold_and_trim("killed");
+    killed.start();
+    fail_twice_then_skip(&mut killed, "before they were acknowledged");
+    wait_for_metric(&killed, "source.lost", 1);
+
+    let mut finished = hold_and_trim("finished");
+    finished.open_gate();
+    wait_for_ids(&finished, 0..1);
+    finished.stop();
+    add(broker, "finished", 1..2, &[]);
+    finished.start();
+    wait_for_ids(&finished, 0..2);
+    finished.stop();
+}
+
+fn a_claim_of_deleted_entries_fails_every_run(broker: &Broker) {
+    let abandon = ["XGROUP CREATE claim g 0", "XREADGROUP GROUP g squall-7 STREAMS claim >", "XTRIM claim MAXLEN 0"];
+    add(broker, "claim", 0..3, &abandon);
+
+    let mut job = strict(broker, "claim", json!({ "claim_after": "1s" }));
+    job.start();
+    fail_twice_then_skip(&mut job, "deleted from the stream");
+    job.wait_until("the report", |job| job.log().contains(REPORT));
+}
+
+fn tasks_that_keep_up_with_a_capped_stream(broker: &Broker) {
+    let mut job = strict(broker, "capped", json!({ "start_at": "1970-01-01T00:00:03Z" }));
+    job.spec.tasks = Some(3);
+    job.spec.checkpoints = true;
+    job.spec.durable = true;
+    add(broker, "capped", 0..10, &[]);
+    job.start();
+    wait_for_ids(&job, 2..10);
+
+    // Each batch replaces all entries that were read, so only a count can show that none is missing.
+    for start in (10..200).step_by(10) {
+        if start == 100 {
+            job.stop();
+        }
+        add(broker, "capped", start..start + 10, &["XTRIM capped MAXLEN 10"]);
+        if start == 100 {
+            job.start();
+        }
+        wait_for_ids(&job, 2..start + 10);
+    }
+    job.stop();
+}
+
+fn entries_that_were_removed_before_the_group_existed(broker: &Broker) {
+    add(broker, "old", 0..20, &["XTRIM old MAXLEN 10", &format!("XDEL old {}", entry(15))]);
+
+    for (group, start_at) in
+        [("all", None), ("early", Some("1970-01-01T00:00:03Z")), ("late", Some("1970-01-01T00:00:13Z"))]
+    {
+        let mut job = strict(broker, "old", json!({ "group": group, "start_at": start_at }));
+        job.spec.tasks = Some(2);
+        job.start();
+        wait_for_id(&job, 19);
+        job.stop();
+    }
+}
