@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::{Link, STREAM_INFO, closed, failed};
 use super::owners::Owners;
-use super::retention::{Lost, Observation, Progress};
+use super::retention::{Lost, Observation, Progress, StreamState};
 use super::{NatsSourceOptions, Start};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
@@ -123,6 +123,11 @@ fn stored_at(reply: &str) -> Option<u64> {
     if is_short { reply.rsplit('.').nth(1) } else { reply.split('.').nth(9) }?.parse().ok()
 }
 
+fn progress_of(info: &Info) -> Progress {
+    let delivered = &info.delivered;
+    Progress { sequence: delivered.stream_sequence, deliveries: delivered.consumer_sequence, pending: info.num_pending }
+}
+
 fn replaced(name: &str) -> String {
     format!("the consumer {name} or its stream was deleted, so its unread messages may be lost")
 }
@@ -147,23 +152,25 @@ impl Puller {
         let stream = self.link.if_permitted(Box::pin(self.stream.get_info()));
         let stream = self.link.guard(async { stream.await.transpose().map_err(failed) }).await?;
         let info = self.info().await?;
-        let (sequence, deliveries) = (info.delivered.stream_sequence, info.delivered.consumer_sequence);
-        let consumer = Progress { sequence, deliveries, pending: info.num_pending };
-        // With another policy, the acknowledgements of other consumers remove the messages outside the filter.
-        let state = stream.as_ref().filter(|it| !self.is_filtered || it.config.retention == RetentionPolicy::Limits);
-        let (removed, last) =
-            state.map_or((0, 0), |it| (it.state.first_sequence.saturating_sub(1), it.state.last_sequence));
-        let observation = Observation { removed, last, consumer, is_filtered: self.is_filtered };
+        let consumer = progress_of(&info);
+        let state = stream.as_ref().map(|it| StreamState {
+            removed: it.state.first_sequence.saturating_sub(1),
+            last: it.state.last_sequence,
+            removes_acked: it.config.retention != RetentionPolicy::Limits,
+        });
+        let observation = Observation { stream: state, consumer, is_filtered: self.is_filtered };
         let created = SystemTime::from(info.created).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let (name, created) = (self.name.clone(), created.as_nanos() as u64);
 
         let known = task.cursor::<Cursor>().filter(|it| it.name == name);
-        // Some servers report another time of creation after a restart.
-        let is_replaced = |it: &Cursor| it.created != created && deliveries < it.progress.deliveries;
-        if known.as_ref().is_some_and(is_replaced) {
-            task.lose(&replaced(&name), 0)?;
+        let mut before = consumer;
+        if let Some(known) = &known {
+            if consumer.continues(known.progress, known.created == created) {
+                before = known.progress;
+            } else {
+                task.lose(&replaced(&name), 0)?;
+            }
         }
-        let before = known.as_ref().filter(|it| it.created == created).map_or(consumer, |it| it.progress);
         if let Lost { at_least, at_most: count @ 1.. } = observation.lost_since(before) {
             let bound = if at_least < count { "up to " } else { "" };
             task.lose(&format!("{bound}{count} messages were removed before the consumer {name} read them"), at_least)?;
@@ -264,7 +271,7 @@ impl Session for Puller {
         let consumer = link.guard(get_or_create_consumer(&stream, options, policy)).await?;
         if let Some(cursor) = deleted {
             // The new consumer is no further loss.
-            task.set_cursor(&Cursor { progress: Progress { deliveries: 0, ..cursor.progress }, ..cursor });
+            task.set_cursor(&Cursor { progress: progress_of(consumer.cached_info()), ..cursor });
         }
         let has_filters = found["config"]["filter_subjects"].is_array();
         let is_filtered = has_filters || !consumer.cached_info().config.filter_subject.is_empty();
@@ -280,8 +287,12 @@ impl Session for Puller {
         };
         let puller = Self { link, stream, consumer, name, is_filtered, inbox, messages, hold, owners };
         if !Box::pin(puller.check_losses(task)).await?.1 {
-            task.logger
-                .warn(&format!("to notice messages that expire unread, allow the user to publish to {STREAM_INFO}.>"));
+            let advice =
+                format!("to notice every message that expires unread, allow the user to publish to {STREAM_INFO}.>");
+            if options.on_loss == OnLoss::Fail {
+                return Err(Fault::setup(format!("`on_loss = \"fail\"` needs the state of the stream; {advice}")));
+            }
+            task.logger.warn(&advice);
         }
         Ok(puller)
     }
@@ -308,6 +319,10 @@ impl Session for Puller {
 
         let (info, _) = Box::pin(self.check_losses(task)).await?;
         Ok(Backlog { unread: info.num_pending, unacked: info.num_ack_pending as u64 })
+    }
+
+    async fn check_at_stop(&self, task: &Task) -> Result<(), Fault> {
+        Box::pin(self.check_losses(task)).await.map(drop)
     }
 
     fn lease(&self) -> Option<Duration> {

@@ -72,6 +72,10 @@ impl Session for Subscriber {
         self.link.guard(async { Ok(Backlog::default()) }).await
     }
 
+    async fn check_at_stop(&self, task: &Task) -> Result<(), Fault> {
+        self.backlog(task).await.map(drop)
+    }
+
     fn lease(&self) -> Option<Duration> {
         None
     }

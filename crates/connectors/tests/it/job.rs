@@ -151,8 +151,13 @@ impl Job {
     pub fn stop(&mut self) {
         // A stop during start-up interrupts the run instead of draining it.
         self.wait_until("the job to start", |job| read(&job.path("metrics.json")) != "{}");
-        self.child.as_mut().unwrap().stdin = None;
+        self.request_stop();
         self.wait().unwrap();
+    }
+
+    /// Makes a job that has started drain and end.
+    pub fn request_stop(&mut self) {
+        self.child.as_mut().unwrap().stdin = None;
     }
 
     pub fn log(&self) -> String {

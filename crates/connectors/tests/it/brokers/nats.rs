@@ -113,6 +113,7 @@ fn source_and_sink() {
         permissions_and_certificates_are_checked,
         a_full_stream_holds_rows_back_and_gets_each_once,
         a_filtered_consumer_notices_expired_messages,
+        a_loss_just_before_a_stop_fails_the_run,
     );
 }
 
@@ -130,6 +131,22 @@ fn a_full_stream_holds_rows_back_and_gets_each_once(broker: &Broker) {
     let first =
         with_client(broker, async |_, it| it.get_stream("full").await.unwrap().get_raw_message(1).await.unwrap());
     assert!(first.headers.get("Nats-Msg-Id").is_some());
+}
+
+fn a_loss_just_before_a_stop_fails_the_run(broker: &Broker) {
+    let mut job = stream_reader(broker, "last", 0..1, json!({ "on_loss": "fail" }));
+    job.start();
+    wait_for_metric(&job, "acked", 1);
+
+    // The open pull can take only one batch of these.
+    job.signal(rustix::process::Signal::STOP);
+    publish(broker, "last", &id_lines(1..5_000));
+    set_limit(broker, "last", 1, stream::DiscardPolicy::Old);
+    job.request_stop();
+    job.signal(rustix::process::Signal::CONT);
+
+    let error = job.wait().unwrap_err();
+    assert!(error.contains("messages were removed"), "{error}");
 }
 
 fn a_filtered_consumer_notices_expired_messages(broker: &Broker) {
@@ -154,10 +171,22 @@ fn the_source_reads_without_the_permission_to_see_the_stream() {
     let users = format!("no_auth_user: a\nauthorization {{ users: [{{ user: a, password: a }}, {limited}] }}");
     let broker = Broker::nats(Some(&users));
     let mut job = stream_reader(&broker, "hidden", 0..3, json!({ "username": "limited", "password": "p" }));
+    job.spec.durable = true;
     job.start();
     wait_for_ids(&job, 0..3);
     job.stop();
     assert!(job.log().contains("allow the user to publish to $JS.API.STREAM.INFO"), "{}", job.log());
+
+    publish(&broker, "hidden", &id_lines(-20..0));
+    publish(&broker, "hidden", &id_lines(3..5));
+    set_limit(&broker, "hidden", 2, stream::DiscardPolicy::Old);
+    job.start();
+    wait_for_ids(&job, 0..5);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(20), "{}", job.log());
+
+    let error = reader(job.spec.source.clone(), json!({ "on_loss": "fail" })).run().unwrap_err();
+    assert!(error.contains("allow the user to publish to $JS.API.STREAM.INFO"), "{error}");
 }
 
 fn a_row_that_outlives_the_ack_wait_is_not_redelivered(broker: &Broker) {
