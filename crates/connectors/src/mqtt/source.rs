@@ -24,6 +24,8 @@ use crate::outage::Fault;
 const DEFAULT_SESSION_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// A broker that has been silent for this long is pinged.
 const PING_AFTER: Duration = Duration::from_secs(2);
+/// The time limit for removing a session. It is well below the limit for connecting, which includes it.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each filter needs a packet ID, and so does each that it replaces.
 const MAX_FILTERS: usize = 30_000;
 
@@ -164,6 +166,12 @@ struct Cursor {
     filters: Vec<String>,
 }
 
+/// Removes the source's session from the broker, by replacing it with a clean one.
+async fn remove_session(options: &MqttSourceOptions) -> Result<(), Fault> {
+    let (sender, _receiver, _) = connect(&options.client, &options.client_id, None).await?;
+    sender.send([Outgoing::Disconnect]).await
+}
+
 struct Subscriber {
     sender: Sender,
     receiver: Mutex<Receiver>,
@@ -236,9 +244,13 @@ impl Session for Subscriber {
         }
         let known = task.cursor::<Cursor>().filter(|it| it.client_id == client_id);
         if !accepted.has_session && known.as_ref().is_some_and(|it| it.broker == broker) {
-            // A clean session removes the new one, which would hide the loss from the next run.
+            // The new session hides the loss from later connections, so nothing may keep this one from reporting it.
             if options.on_loss == OnLoss::Fail {
-                connect(&options.client, &client_id, None).await?.0.send([Outgoing::Disconnect]).await?;
+                let removed = timeout(REMOVE_TIMEOUT, Box::pin(remove_session(options))).await;
+                if !matches!(removed, Ok(Ok(()))) {
+                    task.logger
+                        .warn("cannot remove the new MQTT session, so the next run will continue after the loss");
+                }
             }
             let cause = "the MQTT broker no longer has the source's session, so its messages are lost; enable \
                          persistence in the broker, or raise `session_expiry`";

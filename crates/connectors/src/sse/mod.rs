@@ -14,7 +14,7 @@ use squall::{Column, Rewind, Secret, SourceSettings, SpoutContext, SpoutDeclarer
 use squall_formats::{DecodeOptions, Pushdown};
 
 use self::parser::Parser;
-use self::sequence::{Gap, Numbering, Sequence};
+use self::sequence::{Evidence, Gap, Sequence};
 use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector};
 use crate::http::endpoint::{MAX_WAIT, root_cause};
@@ -103,7 +103,7 @@ impl SourceConnector for SseOptions {
             idle_timeout: self.idle_timeout,
             on_loss: self.on_loss,
             skipped: None,
-            numbering: Arc::default(),
+            evidence: Arc::default(),
             max_data: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
         };
         let factory = subscription::factory(protocol, self.check(), &self.decode, pushdown)?;
@@ -122,12 +122,12 @@ struct Sse {
     /// Set while the source is open, if it continues after a gap.
     skipped: Option<Losses>,
     /// The evidence of all connections so far.
-    numbering: Arc<Mutex<Numbering>>,
+    evidence: Arc<Mutex<Evidence>>,
 }
 
 impl Sse {
-    fn numbering(&self) -> MutexGuard<'_, Numbering> {
-        self.numbering.lock().unwrap_or_else(PoisonError::into_inner)
+    fn evidence(&self) -> MutexGuard<'_, Evidence> {
+        self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -171,7 +171,7 @@ impl Protocol for Sse {
             return Err(Fault::setup(format!("the response of {host} is not of type {MEDIA_TYPE}; check the URL")));
         }
         let mut parser = Parser::new(self.max_data, last_id.clone());
-        parser.sequence = Sequence::new(last_id, *self.numbering(), self.on_loss == OnLoss::Fail);
+        parser.sequence = Sequence::new(last_id, *self.evidence(), self.on_loss == OnLoss::Fail);
         Ok(Connection { host, response, parser })
     }
 
@@ -189,8 +189,10 @@ impl Protocol for Sse {
                 }
             }
         });
-        *self.numbering() = connection.parser.sequence.numbering;
-        if let Some(Gap { last, next }) = connection.parser.sequence.take_gap() {
+
+        let gap = connection.parser.sequence.take_gap();
+        *self.evidence() = connection.parser.sequence.evidence();
+        if let Some(Gap { last, next }) = gap {
             let effect =
                 if next > last { "the events between them are lost" } else { "events may be lost or repeated" };
             let cause = format!("{host} continued with event {next} after event {last}, so {effect}");

@@ -18,10 +18,18 @@ pub(super) struct Gap {
     pub next: u64,
 }
 
+/// What one connection passes on to the next.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Evidence {
+    numbering: Numbering,
+    /// The first jump that is not known to be a gap yet.
+    jump: Option<Gap>,
+}
+
 /// The IDs of one connection.
 #[derive(Default)]
 pub(super) struct Sequence {
-    pub numbering: Numbering,
+    numbering: Numbering,
     /// Whether a gap stops the source. It then cannot wait for later IDs to confirm one.
     stops: bool,
     last: Option<u64>,
@@ -30,8 +38,14 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
-    pub fn new(last_id: &str, numbering: Numbering, stops: bool) -> Self {
-        Self { numbering, stops, last: last_id.parse().ok(), has_ids: false, jump: None }
+    pub fn new(last_id: &str, evidence: Evidence, stops: bool) -> Self {
+        // A source that stops has not passed the jump, so this connection may still deliver the missing events.
+        let jump = evidence.jump.filter(|_| !stops);
+        Self { numbering: evidence.numbering, stops, last: last_id.parse().ok(), has_ids: false, jump }
+    }
+
+    pub fn evidence(&self) -> Evidence {
+        Evidence { numbering: self.numbering, jump: self.jump }
     }
 
     /// Records an ID that differs from the previous one.
@@ -43,7 +57,7 @@ impl Sequence {
         let pair = std::mem::replace(&mut self.last, next).zip(next).map(|(last, next)| Gap { last, next });
         let is_consecutive = pair.is_some_and(|pair| pair.last.checked_add(1) == Some(pair.next));
         if !std::mem::replace(&mut self.has_ids, true) {
-            self.jump = pair.filter(|_| !is_consecutive);
+            self.jump = self.jump.or(pair.filter(|_| !is_consecutive));
         } else if self.numbering != Numbering::Other {
             self.numbering = if is_consecutive { Numbering::Consecutive } else { Numbering::Other };
         }
@@ -67,6 +81,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_later_connection_can_show_that_a_jump_was_a_gap() {
+        let mut first = Sequence::new("4", Evidence::default(), false);
+        first.observe("9");
+        assert_eq!(first.take_gap(), None);
+
+        let mut second = Sequence::new("9", first.evidence(), false);
+        second.observe("10");
+        second.observe("11");
+        assert_eq!(second.take_gap(), Some(Gap { last: 4, next: 9 }));
+    }
+
+    #[test]
     fn a_jump_is_a_gap_only_among_consecutive_ids() {
         for (last_id, numbering, stops, ids, expected) in [
             ("4", Unknown, false, "9 10", Some(9)),
@@ -80,7 +106,7 @@ mod tests {
             ("", Unknown, true, "9 10", None),
             ("a", Unknown, true, "c d", None),
         ] {
-            let mut sequence = Sequence::new(last_id, numbering, stops);
+            let mut sequence = Sequence::new(last_id, Evidence { numbering, jump: None }, stops);
             ids.split(' ').for_each(|id| sequence.observe(id));
             assert_eq!(sequence.take_gap().map(|gap| gap.next), expected, "{last_id} {numbering:?} {ids}");
             assert_eq!(sequence.take_gap(), None);

@@ -317,6 +317,25 @@ fn acknowledgements_keep_their_order_and_end_with_their_connection() {
 }
 
 #[test]
+fn a_lost_session_stops_the_source_even_if_the_new_one_cannot_be_removed() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let options = json!({ "type": "mqtt", "broker": address, "protocol": "3.1.1", "client_id": "c", "topics": ["t"] });
+    let mut job = reader(options, json!({ "on_loss": "fail" }));
+    job.start();
+
+    let mut first = Script::accept(&listener);
+    first.publish(1, 0);
+    wait_for_ids(&job, 0..1);
+    drop(first);
+
+    let _without_session = Script::connect(&listener, b"\x20\x02\x00\x00");
+    drop(listener);
+    let error = job.wait().unwrap_err();
+    assert!(error.contains("no longer has the source's session"), "{error}");
+}
+
+#[test]
 fn a_shorter_session_expiry_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
