@@ -38,7 +38,7 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
         let name = found.to_string_lossy();
         let is_hidden = matcher.matches(&normalize(&name))
             && !masked.matches_with(&underscores_as_dots(&normalize(&name)), visible);
-        if found.is_file() && !is_hidden {
+        if !is_hidden && is_file(&found)? {
             let name = found.to_str().ok_or_else(|| format!("the file name {name:?} is not UTF-8; rename it"))?;
             files.push(normalize(name));
         }
@@ -46,6 +46,17 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     files.sort_unstable();
     files.dedup();
     Ok(files)
+}
+
+/// Returns `true` for a regular file. Fails if the path cannot be examined, because it may then hold records.
+fn is_file(path: &Path) -> Result<bool, String> {
+    match fs::metadata(path) {
+        Ok(found) => Ok(found.is_file()),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(false),
+        Err(error) => {
+            Err(format!("cannot read {}: {error}; repair it, or change `path` to leave it out", path.display()))
+        }
+    }
 }
 
 /// Returns the time at which a file was last written, renamed or linked, in microseconds.

@@ -68,6 +68,14 @@ impl Origin for Selection {
         let (mut objects, mut token) = (Vec::new(), None);
         loop {
             let page = connection.request(&client, requests::list(&client, &self.prefix, token.as_deref())).await?;
+            if page.lacks_token() {
+                return Err(Fault::setup(format!(
+                    "the listing of {} is incomplete, and has no continuation token; use a service that supports \
+                     ListObjectsV2",
+                    connection.url
+                )));
+            }
+
             // Empty objects have no rows, and some tools create them to stand for folders.
             let selected = page.contents.into_iter().filter(|entry| entry.size > 0 && self.selects(&entry.key));
             objects.extend(selected.map(Object::from));

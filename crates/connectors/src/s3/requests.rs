@@ -25,6 +25,15 @@ pub(super) struct Page {
     #[serde(default)]
     pub contents: Vec<Entry>,
     pub next_continuation_token: Option<String>,
+    #[serde(default)]
+    is_truncated: bool,
+}
+
+impl Page {
+    /// Returns `true` if more keys exist but cannot be requested, as with a service that has only `ListObjects`.
+    pub(super) fn lacks_token(&self) -> bool {
+        self.is_truncated && self.next_continuation_token.as_ref().is_none_or(String::is_empty)
+    }
 }
 
 #[derive(Deserialize)]

@@ -37,6 +37,18 @@ fn a_missing_file_with_unread_records_is_an_error_until_it_is_put_back() {
 }
 
 #[test]
+fn a_listed_file_that_cannot_be_examined_is_an_error() {
+    let mut job = Job::reading(json!({ "type": "file", "path": "in/", "fields": { "id": "int" } }));
+    fs::create_dir(job.path("in")).unwrap();
+    fs::write(job.path("in/a"), id_lines([0])).unwrap();
+    // Unlike a missing permission, a loop of links also stops root.
+    std::os::unix::fs::symlink("b", job.path("in/b")).unwrap();
+
+    let error = job.run().unwrap_err();
+    assert!(error.contains("cannot read in/b"), "{error}");
+}
+
+#[test]
 fn skipping_a_loss_reads_the_replacement_in_full() {
     let mut job = interrupted();
     fs::write(job.path("in/a"), id_lines([-1])).unwrap();

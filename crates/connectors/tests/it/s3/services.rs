@@ -18,6 +18,7 @@ use crate::job::{Job, id_lines, ids, with};
 /// A bucket without `DeleteObjects`, whose listings have two keys per page.
 ///
 /// Objects named `archived` and `vanishing` are listed but cannot be read. Downloads of `flaky` break after 20 bytes.
+/// A page that ends with `tokenless` has no continuation token.
 #[derive(Default)]
 struct Bucket {
     objects: Mutex<BTreeMap<String, Bytes>>,
@@ -39,7 +40,12 @@ fn listing(objects: &BTreeMap<String, Bytes>, query: &str) -> Response {
         let (size, time) = (content.len(), "<LastModified>2026-01-01T00:00:00.000Z</LastModified>");
         xml += &format!("<Contents><Key>{key}</Key><Size>{size}</Size><ETag>tag</ETag>{time}</Contents>");
     }
-    xml.extend(page.get(1).map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>")));
+    if let Some((key, _)) = page.get(1) {
+        xml += "<IsTruncated>true</IsTruncated>";
+        if !key.ends_with("tokenless") {
+            xml += &format!("<NextContinuationToken>{key}</NextContinuationToken>");
+        }
+    }
     format!("<ListBucketResult>{xml}</ListBucketResult>").into_response()
 }
 
@@ -124,6 +130,14 @@ fn objects_are_read_in_order_and_downloaded_once() {
     let mut job = reading(&options, json!({}));
     job.run().unwrap();
     assert_eq!((ids(&job.rows()), bucket.downloads.load(Ordering::SeqCst)), (Vec::from_iter(10..40), 30));
+}
+
+#[test]
+fn a_listing_that_cannot_be_continued_is_an_error() {
+    let (_runtime, _, options) = serve(&[("in/a", &[0]), ("in/tokenless", &[1]), ("in/z", &[2])]);
+
+    let error = reading(&options, json!({})).run().unwrap_err();
+    assert!(error.contains("no continuation token"), "{error}");
 }
 
 #[test]
