@@ -10,12 +10,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from freezing import cdc, file_sinks, operators, queries, server_sinks
+from freezing import cdc, cluster, file_sinks, operators, plans, queries, server_sinks
 from freezing.run import require
 
 SPECIAL_CASES = {
     "cdc": cdc.freeze,
+    "cluster": cluster.freeze,
     "parts": server_sinks.freeze_parts,
+    "plans": plans.freeze,
     "postgres": server_sinks.freeze_appends,
     "queries": queries.freeze,
     "servers": server_sinks.freeze_changes,
@@ -28,10 +30,13 @@ def main() -> None:
     binary = Path(sys.argv[1]).resolve()
     release = Path(sys.argv[2]).resolve()
 
-    tracked = subprocess.check_output(["git", "ls-files"], cwd=release)
-    require(not tracked, f"{release} is committed, and must not change")
+    topologies = [*release.glob("*/*.toml"), *release.glob("*/*.sql")]
+    names = set(sys.argv[3:]) or {path.parent.name for path in topologies}
 
-    names = set(sys.argv[3:]) or {path.parent.name for path in release.glob("*/*.toml")}
+    # `plans` only adds files.
+    for name in names - {"plans"}:
+        tracked = subprocess.check_output(["git", "ls-files", name], cwd=release)
+        require(not tracked, f"{release / name} is committed, and must not change")
 
     # `cdc` needs a PostgreSQL server that no other case has used.
     for name in sorted(names, key=lambda name: (name != "cdc", name)):

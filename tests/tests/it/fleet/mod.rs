@@ -5,6 +5,7 @@ mod backups;
 mod compile;
 mod killed;
 mod nodes;
+mod released;
 mod revisions;
 mod secrets;
 mod site;

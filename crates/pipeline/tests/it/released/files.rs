@@ -31,7 +31,7 @@ pub fn copy_case(case: &Path, folder: &Path) {
     copy(&case.with_file_name("input"), &folder.join("input"));
 
     for path in entries(case) {
-        if has_extension(&path, "toml") || has_extension(&path, "py") {
+        if has_extension(&path, "toml") || has_extension(&path, "sql") || has_extension(&path, "py") {
             copy(&path, &folder.join(name(&path)));
         }
     }

@@ -1,8 +1,9 @@
-//! Restores the checkpoints and savepoints that released binaries wrote, and pins their state versions.
+//! Restores the checkpoints and savepoints that released binaries wrote, and pins their plans and state versions.
 //!
 //! `tests/released/freeze.py` wrote the files, and describes them. They never change.
 
 mod files;
+mod plans;
 mod rows;
 
 use std::fs;
@@ -11,6 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use squall::{Options, Runner, Timestamp};
+use squall_control::edit::{Choices, PLAN, Plan, review};
 use squall_pipeline::Pipeline;
 use squall_types::topology::Component;
 
@@ -24,20 +26,62 @@ const RESUME: &str = "SQUALL_TEST_RESUME";
 const RESUMED_AT_MILLIS: i64 = 1_712_016_000_000;
 const PATIENCE: Duration = Duration::from_secs(120);
 
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
+}
+
 fn releases() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-    entries(&folder).into_iter().filter(|path| path.join("input").is_dir()).collect()
+    entries(&root()).into_iter().filter(|path| path.join("input").is_dir()).collect()
 }
 
 fn load(path: impl AsRef<Path>, params: &[(&str, &str)]) -> Pipeline {
     valid(&fs::read_to_string(path).unwrap(), params).continuing(0, &[]).unwrap()
 }
 
-fn runner<'a>(pipeline: &Pipeline, resumes: bool) -> Runner<'a> {
+/// Loads the topology in the current folder, as it continues from state of this revision of SQL.
+fn load_current(parallelism: &str, revision: u32) -> Pipeline {
+    let mut params = Vec::new();
+    let text = if let Ok(script) = fs::read_to_string("topology.sql") {
+        // A SQL file has no parameters.
+        let parallelism = if parallelism.is_empty() { "2" } else { parallelism };
+        script.replace("'parallelism.default' = '2'", &format!("'parallelism.default' = '{parallelism}'"))
+    } else {
+        if !parallelism.is_empty() {
+            params.push(("parallelism", parallelism));
+        }
+        fs::read_to_string("topology.toml").unwrap()
+    };
+
+    valid(&text, &params).continuing(revision, &[]).unwrap()
+}
+
+/// Returns the plan in a savepoint's manifest, which follows a header of ten bytes. Releases before 0.4 record none.
+fn stored_plan(savepoint: &Path) -> serde_json::Value {
+    let bytes = fs::read(savepoint).unwrap();
+    let length = u32::from_le_bytes(bytes[6..10].try_into().unwrap()) as usize;
+    let mut manifest: serde_json::Value = serde_json::from_slice(&bytes[10..10 + length]).unwrap();
+
+    manifest["plan"].take()
+}
+
+/// Builds a runner. If the state has the plan `old`, the pipeline must look unchanged, and keeps its stored names.
+fn runner<'a>(pipeline: &Pipeline, resumes: bool, old: Option<&Plan>) -> Runner<'a> {
     let epoch = Some(Timestamp::from_millis(RESUMED_AT_MILLIS));
     let options = Options { cores: 2, epoch, ..Options::default() };
 
-    let program = pipeline.local(options.cores, resumes).unwrap().build().unwrap();
+    let mut builder = pipeline.local(options.cores, resumes).unwrap();
+    if let Some(old) = old {
+        let new = PLAN.get(&builder.topology().config).unwrap();
+        let review = review(old, &new, Choices::default()).unwrap();
+        assert!(review.is_unchanged, "the plan has changed from\n{old:?}\nto\n{new:?}");
+
+        let settings = review.settings(builder.topology().components.iter().map(|it| it.id.as_str()));
+        for setting in settings {
+            builder.set_config(setting.component.as_deref(), setting.key, setting.value).unwrap();
+        }
+    }
+
+    let program = builder.build().unwrap();
     Runner::new(program).options(options).without_signals().drain_timeout(PATIENCE)
 }
 
@@ -48,9 +92,9 @@ fn run(runner: Runner<'_>) {
 
 /// Resumes the topology in the current folder. If its input has no end, stops it once its output is complete.
 fn resume(parallelism: &str) {
-    let params = Vec::from_iter((!parallelism.is_empty()).then_some(("parallelism", parallelism)));
-    let pipeline = load("topology.toml", &params);
-    let mut resumed = runner(&pipeline, true).state_dir("state");
+    let plan: Option<Plan> = serde_json::from_slice(&fs::read("plan.json").unwrap()).unwrap();
+    let pipeline = load_current(parallelism, plan.as_ref().map_or(0, |plan| plan.sql_revision));
+    let mut resumed = runner(&pipeline, true, plan.as_ref()).state_dir("state");
     if Path::new("savepoint").exists() {
         resumed = resumed.savepoint("savepoint");
     }
@@ -72,7 +116,7 @@ fn resume(parallelism: &str) {
     }));
 
     if Path::new("convert.toml").exists() {
-        run(runner(&load("convert.toml", &[]), false));
+        run(runner(&load("convert.toml", &[]), false, None));
     }
 }
 
@@ -90,6 +134,11 @@ fn check(case: &Path, stored: &str, output: Option<&str>, parallelism: &str) {
 
     let expected = read_expected(case, stored);
     fs::write(folder.join("expected.json"), serde_json::to_vec(&expected).unwrap()).unwrap();
+
+    // All checkpoints of a case have the same plan.
+    let savepoint = case.join("savepoint");
+    let plan = if savepoint.exists() { stored_plan(&savepoint) } else { serde_json::Value::Null };
+    fs::write(folder.join("plan.json"), plan.to_string()).unwrap();
 
     // Unlike the path of the test binary, this stays valid if a build replaces the file.
     let mut command = Command::new("/proc/self/exe");
@@ -161,6 +210,9 @@ cases!(
     over,
     processing_time,
     python,
+    rebuilt,
+    revision,
+    script,
     sinks,
     spilled,
     unbounded_joins,
@@ -169,10 +221,10 @@ cases!(
     windows
 );
 
-/// Returns the files with this extension in the `queries/` of all releases.
-fn query_files(extension: &str) -> Vec<PathBuf> {
-    let files = releases().into_iter().flat_map(|release| entries(&release.join("queries")));
-    let files: Vec<_> = files.filter(|path| has_extension(path, extension)).collect();
+/// Returns the files with this extension that the releases have in the folder of a case.
+fn files_of(case: &str, extension: &str) -> Vec<PathBuf> {
+    let folders = releases().into_iter().map(|release| release.join(case)).filter(|folder| folder.is_dir());
+    let files: Vec<_> = folders.flat_map(|folder| entries(&folder)).filter(|it| has_extension(it, extension)).collect();
     assert!(!files.is_empty());
 
     files
@@ -180,7 +232,7 @@ fn query_files(extension: &str) -> Vec<PathBuf> {
 
 #[test]
 fn plans_are_unchanged() {
-    for file in query_files("plan") {
+    for file in files_of("queries", "plan") {
         let mut actual = String::new();
         for component in load(file.with_extension("toml"), &[]).explain().components {
             if let Some(plan) = component.plan {
@@ -197,7 +249,7 @@ fn plans_are_unchanged() {
 #[test]
 fn component_names_and_state_versions_are_unchanged() {
     let mut changes = Vec::new();
-    for file in query_files("toml") {
+    for file in files_of("queries", "toml") {
         let builder = load(&file, &[]).local(2, true).unwrap();
         let released = fs::read_to_string(file.with_extension("txt")).unwrap();
 

@@ -5,6 +5,8 @@ killed/state/, killed/savepoint   from the killed run
 killed/out/                       the output of the killed run, with its unfinished files
 expected.txt                      the rows that a resumed run adds, each with the name of its subfolder of `out/`
 STORED.txt                        replaces `expected.txt` for a state or savepoint whose rows differ
+
+If the case has an `earlier.toml`, that version reads the first rows, and the interrupted run begins with a rebuild.
 """
 
 import signal
@@ -13,14 +15,25 @@ import tomllib
 from pathlib import Path
 
 from .rows import Row, differences, read_rows, subtract, write_rows
-from .run import INTERRUPTED_AT, KILL, RESUMED_AT, STOP, Run, copy, require
+from .run import FOLLOW, INTERRUPTED_AT, KILL, RESUMED_AT, STOP, Run, copy, require, topology_of
 
 # For each topology without an end: the shares of the input that it gets, and the seconds of silence after each.
 PAUSES = {"idleness": [(0.25, 9), (0.5, 1)], "wall_clock": [(0.5, 13)]}
 
 
+def run_earlier(run: Run, earlier: Path) -> None:
+    topology = run.topology
+    run.topology = earlier
+    run.feed(0.125)
+
+    with run.until(STOP, FOLLOW):
+        run.wait_for_checkpoints(2)
+
+    run.topology = topology
+
+
 def interrupt(run: Run, ending: signal.Signals) -> None:
-    params = tomllib.loads(run.topology.read_text())["params"]
+    params = tomllib.loads(run.topology.read_text())["params"] if run.topology.suffix == ".toml" else {}
 
     if "rate" in params:
         with run.until(ending, "--param", "rate=16"):
@@ -38,10 +51,14 @@ def interrupt(run: Run, ending: signal.Signals) -> None:
         return
 
     # Only this run gets the small budget, because it would make the tests slow.
-    budget = ["--param", "memory=64KiB"] if "memory" in params else []
+    args = ["--param", "memory=64KiB"] if "memory" in params else []
+
+    if (earlier := run.topology.with_name("earlier.toml")).exists():
+        run_earlier(run, earlier)
+        args.append("--rebuild")
 
     # The second piece changes state that a checkpoint has already stored.
-    with run.until(ending, "--param", "follow=true", *budget):
+    with run.until(ending, FOLLOW, *args):
         for share in [0.25, 0.5]:
             run.feed(share)
             run.wait_for_checkpoints(2)
@@ -57,7 +74,7 @@ def record(stored: Path, rows: list[Row], expected: list[Row]) -> None:
 
 
 def freeze(binary: Path, case: Path) -> None:
-    topology = case / "topology.toml"
+    topology = topology_of(case)
     is_endless = case.name in PAUSES
     limit = ["--for", "4s"] if is_endless else []
 

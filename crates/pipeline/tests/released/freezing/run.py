@@ -20,6 +20,11 @@ from .rows import Row, read_rows
 INTERRUPTED_AT = "2024-04-01 00:00:00"
 RESUMED_AT = "2024-04-02 00:00:00"
 
+# Longer than the checkpoint interval of any case.
+IDLE_SECONDS = 6
+
+FOLLOW = "--param=follow=true"
+
 STOP = signal.SIGINT
 KILL = signal.SIGKILL
 
@@ -46,6 +51,12 @@ def copy(source: Path, target: Path) -> None:
             copied = target / path.relative_to(source)
             copied.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(path, copied)
+
+
+def topology_of(case: Path) -> Path:
+    script = case / "topology.sql"
+
+    return script if script.exists() else case / "topology.toml"
 
 
 def read_manifest(savepoint: bytes) -> dict[str, Any]:
@@ -80,7 +91,15 @@ class Run:
         self.streams = {path: path.read_bytes().splitlines(keepends=True) for path in paths}
 
     def command(self, *args: str) -> list[str]:
-        return [str(self.binary), "run", str(self.topology), "--state", "state", "-o", "json", *args]
+        topology = self.topology
+
+        # A SQL file has no parameters, so a copy of it follows its input.
+        if topology.suffix == ".sql" and FOLLOW in args:
+            topology = self.folder / topology.name
+            topology.write_text(self.topology.read_text().replace("follow' = 'false'", "follow' = 'true'"))
+            args = tuple(arg for arg in args if arg != FOLLOW)
+
+        return [str(self.binary), "run", str(topology), "--state", "state", "-o", "json", *args]
 
     def finish(self, clock: str, *args: str) -> list[Row]:
         """Runs the topology and its `convert.toml`, and returns the output."""
@@ -127,8 +146,19 @@ class Run:
         return max(map(int, numbers), default=0)
 
     def wait_for_checkpoints(self, count: int) -> None:
+        """Waits for `count` checkpoints, or until the topology is idle and takes no more."""
         last = self.checkpoint() + count
-        wait_for(f"checkpoint {last}", lambda: self.checkpoint() >= last)
+        head = self.folder / "state/checkpoints+head.cell"
+        wait_for("the first checkpoint", self.checkpoint)
+
+        deadline = time.monotonic() + IDLE_SECONDS
+        written = head.read_bytes()
+        while self.checkpoint() < last and time.monotonic() < deadline:
+            time.sleep(0.05)
+
+            if head.read_bytes() != written:
+                deadline = time.monotonic() + IDLE_SECONDS
+                written = head.read_bytes()
 
     def feed(self, share: float) -> None:
         """Shortens or extends each JSON and CSV stream to a share of its lines."""

@@ -1,9 +1,10 @@
-//! Resumes the stored state of release 0.3.0 with the real binary, on a cluster and against real servers.
+//! Resumes the stored state of releases 0.3.0 and 0.4.0 with the real binary, on a cluster and against real servers.
 //!
 //! `crates/pipeline/tests/released/freeze.py` wrote the files, and describes them.
 
 mod cdc;
 mod cluster;
+mod edits;
 #[path = "../../../../../crates/pipeline/tests/it/released/files.rs"]
 mod files;
 #[path = "../../../../../crates/pipeline/tests/it/released/rows.rs"]
@@ -15,8 +16,12 @@ use std::process::Command;
 
 use squall_test_servers::Postgres;
 
+fn case_of(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/pipeline/tests/released").join(release).join(name)
+}
+
 fn released(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/pipeline/tests/released/0.3.0").join(name)
+    case_of("0.3.0", name)
 }
 
 /// Copies a case to `folder`, and returns the command that resumes it there from a state directory or a savepoint.
