@@ -1,20 +1,14 @@
 """Measures many idle pipelines on three nodes that `squall init` and `squall join` set up with default settings.
 
-Each pipeline follows one file, counts its rows by key with checkpoints, and writes to a file. The nodes use the
-addresses 127.0.77.1 to 127.0.77.3.
+Each pipeline follows one file, counts its rows by key with checkpoints, and writes to a file.
 """
 
-import json
-import os
-import signal
-import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import dataclass, field
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness.cluster import NODES, Cluster, start_nodes
 from harness.options import base_parser, parse, positive_int
 from harness.process import wait_for
 from harness.report import print_table, spread
@@ -26,71 +20,26 @@ bolt.counts = { sql = "SELECT key, count(*) AS n FROM rows WHERE key < 100 GROUP
 sink.out = { type = "file", input = "counts", path = "out/NAME.jsonl", shared = true }
 """
 ROW = '{"key":1}\n'
-NODES = 3
 NEW_PIPELINES = 5
 
 
-@dataclass
-class Cluster:
-    squall: Path
-    folder: Path
-    nodes: list[subprocess.Popen[bytes]] = field(default_factory=list)
+def time_apply(cluster: Cluster) -> str:
+    """Applies all pipelines, and returns the duration."""
+    began = time.monotonic()
+    cluster.call("apply", "pipelines")
+    return f"{time.monotonic() - began:.1f} s"
 
-    def spawn(self, *args: str) -> subprocess.Popen[bytes]:
-        with (self.folder / "log").open("ab") as log:
-            return subprocess.Popen(
-                [self.squall, "-o", "json", *args],
-                cwd=self.folder,
-                env={"HOME": str(self.folder)},
-                stdout=subprocess.PIPE,
-                stderr=log,
-            )
 
-    def run(self, *args: str) -> bytes:
-        command = self.spawn(*args)
-        output, _ = command.communicate()
-        if command.returncode:
-            raise RuntimeError((self.folder / "log").read_text()[-4_000:])
-        return output
-
-    def timed(self, *args: str) -> str:
-        return f"{wait_for(lambda: bool(self.run(*args))):.1f} s"
-
-    def start(self) -> None:
-        for number in range(1, NODES + 1):
-            place = ["--dir", f"n{number}", "--name", f"n{number}", "--host", f"127.0.77.{number}"]
-            if number == 1:
-                self.nodes.append(self.spawn("init", *place))
-                wait_for((self.folder / ".config/squall/client.toml").exists)
-            else:
-                token = self.folder / f"token{number}"
-                token.write_text(json.loads(self.run("tokens", "join", "--master"))["token"])
-                self.nodes.append(self.spawn("join", "127.0.77.1:7400", "--token-file", str(token), *place))
-        wait_for(lambda: self.run("masters").count(b'"follower"') == NODES - 1)
-
-    def slots(self, node: str = "") -> Iterator[Path]:
-        for process in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):
-                if (process / "exe").readlink().is_relative_to(self.folder / node):
-                    yield process
-
-    def kill(self, number: int) -> None:
-        self.nodes[number - 1].kill()
-        self.nodes[number - 1].wait()
-        for process in self.slots(f"n{number}"):
-            with suppress(ProcessLookupError):
-                os.kill(int(process.name), signal.SIGKILL)
-
-    def await_counts(self, names: list[str]) -> float:
-        """Returns the seconds until these pipelines have counted all rows."""
-        rows = (self.folder / "in/rows.jsonl").read_text().count("\n")
-        files = [self.folder / f"out/{name}.jsonl" for name in names]
-        return wait_for(lambda: all(it.exists() and it.read_text().endswith(f'"n":{rows}}}\n') for it in files))
+def await_counts(cluster: Cluster, names: list[str]) -> float:
+    """Returns the seconds until these pipelines have counted all rows."""
+    rows = (cluster.folder / "in/rows.jsonl").read_text().count("\n")
+    files = [cluster.folder / f"out/{name}.jsonl" for name in names]
+    return wait_for(lambda: all(it.exists() and it.read_text().endswith(f'"n":{rows}}}\n') for it in files))
 
 
 def idle_cost(cluster: Cluster, seconds: int) -> list[list[str]]:
     slots = list(cluster.slots())
-    daemons = [Path(f"/proc/{node.pid}") for node in cluster.nodes]
+    daemons = cluster.workers
 
     def totals() -> list[float]:
         written = sum(proc_value(it, "io", "write_bytes") for it in slots + daemons)
@@ -116,28 +65,30 @@ def measure(cluster: Cluster, count: int, seconds: int) -> list[list[str]]:
     names = [f"p{number}" for number in range(count)]
     for name in names:
         write(name, PIPELINE)
-    rows = [[f"`apply` creates {count}", cluster.timed("apply", "pipelines")]]
-    rows.append(["`apply` finds them unchanged", cluster.timed("apply", "pipelines")])
-    cluster.await_counts(names)
+    rows = [[f"`apply` creates {count}", time_apply(cluster)]]
+    rows.append(["`apply` finds them unchanged", time_apply(cluster)])
+    await_counts(cluster, names)
     rows += idle_cost(cluster, seconds)
 
     delays = []
     for name in [f"new{number}" for number in range(NEW_PIPELINES)]:
         write(name, PIPELINE)
-        command = cluster.spawn("apply", f"pipelines/{name}.toml")
-        delays.append(cluster.await_counts([name]))
-        command.communicate()
+        with ThreadPoolExecutor() as background:
+            applied = background.submit(cluster.call, "apply", f"pipelines/{name}.toml")
+            delays.append(await_counts(cluster, [name]))
+            applied.result()
     rows.append(["From `apply` of one more to its first committed row", f"{spread(delays)} s"])
 
     for name in names:
         write(name, PIPELINE.replace("< 100", "< 50"))
-    rows.append([f"`apply` updates {count}", cluster.timed("apply", "pipelines")])
+    rows.append([f"`apply` updates {count}", time_apply(cluster)])
 
     wait_for(lambda: len(list(cluster.slots())) == count + NEW_PIPELINES)
-    cluster.kill(NODES)
+    cluster.kill_node(NODES)
     with (cluster.folder / "in/rows.jsonl").open("a") as file:
         file.write(ROW)
-    rows.append(["From the kill of a node until all have counted a new row", f"{cluster.await_counts(names):.1f} s"])
+    recovery = await_counts(cluster, names)
+    rows.append(["From the kill of a node until all have counted a new row", f"{recovery:.1f} s"])
     return rows
 
 
@@ -148,19 +99,15 @@ def main() -> None:
     options = parse(parser)
 
     # /tmp may be in memory, where writes are not counted.
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        cluster = Cluster(options.squall, Path(folder))
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as temporary:
+        folder = Path(temporary)
         for name in ["", "in", "out", "pipelines"]:
-            (cluster.folder / name).mkdir(exist_ok=True)
-            (cluster.folder / name).chmod(0o777 if name == "out" else 0o755)
-        (cluster.folder / "in/rows.jsonl").write_text(ROW)
+            (folder / name).mkdir(exist_ok=True)
+            (folder / name).chmod(0o777 if name == "out" else 0o755)
+        (folder / "in/rows.jsonl").write_text(ROW)
 
-        try:
-            cluster.start()
+        with start_nodes(options.squall, folder) as cluster:
             print_table(["Measurement", "Result"], measure(cluster, options.pipelines, options.seconds))
-        finally:
-            for number in range(len(cluster.nodes)):
-                cluster.kill(number + 1)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,10 @@
 """Runs the benchmarks of `squall-bench`, which must be next to the `squall` binary.
 
-Exits with 1 if a run fails or a result is outside its limit. A benchmark can measure a baseline beside a metric. The
+Exits with 1 if a run fails or a ratio is outside its limit. A benchmark can measure a baseline beside a metric. The
 ratio is then taken within each round, because a machine's speed can change within minutes.
 """
 
 import json
-import operator
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -20,13 +19,6 @@ from harness.report import print_table, spread
 
 # Benchmarks with these prefixes run only if they are selected.
 SLOW = ("cluster-", "connector-", "masters-")
-# The keys of a limit: whether each applies to the ratio, its sign and its test.
-CONDITIONS = {
-    "ratio_max": (True, "≤ ×", operator.le),
-    "ratio_min": (True, "≥ ×", operator.ge),
-    "max": (False, "≤ ", operator.le),
-    "min": (False, "≥ ", operator.ge),
-}
 
 Json = dict[str, Any]
 
@@ -53,27 +45,23 @@ class Metric:
                 metric.ratios.append(value / base)
         return metric
 
-    def meets(self, limit: Json) -> bool:
-        """Returns whether the medians meet every condition of a limit, and one of its alternatives in `or`."""
+    def meets(self, limit: Json | None) -> bool:
+        """Returns whether no round failed, and the median ratio is at least the `min` or at most the `max`."""
+        if self.failures:
+            return False
+        if limit is None:
+            return True
+        if not self.ratios:
+            return False
 
-        def holds(key: str) -> bool:
-            if key == "or":
-                return any(map(self.meets, limit[key]))
-            is_ratio, _, test = CONDITIONS[key]
-            results = self.ratios if is_ratio else self.values
-            return bool(results) and test(median(results), limit[key])
-
-        return not self.failures and all(map(holds, limit))
+        ratio = median(self.ratios)
+        return bool(ratio >= limit["min"] if "min" in limit else ratio <= limit["max"])
 
     def verdict(self, limit: Json | None) -> str:
-        return f"{describe(limit)}: {'yes' if self.meets(limit) else '**no**'}" if limit else ""
-
-
-def describe(limit: Json) -> str:
-    return ", ".join(
-        " or ".join(map(describe, bound)) if key == "or" else f"{CONDITIONS[key][1]}{bound:g}"
-        for key, bound in limit.items()
-    )
+        if limit is None:
+            return ""
+        bound = f"≥ {limit['min']:g}" if "min" in limit else f"≤ {limit['max']:g}"
+        return f"{bound}: {'yes' if self.meets(limit) else '**no**'}"
 
 
 def choose(names: Sequence[str], only: Sequence[str]) -> list[str]:
@@ -135,17 +123,15 @@ def main() -> None:
         runs = [run_round(options, program, name, number) for number in range(1, options.rounds + 1)]
         for row in benches[name]:
             metric = Metric.of(row["metric"], runs)
-            unit = row["unit"] + {"lower": " ↓", "higher": " ↑"}.get(row.get("better"), "")
             results = [spread(values) if values else "" for values in (metric.values, metric.ratios)]
-            verdicts = [metric.verdict(row.get(it)) for it in ("must", "aim")]
-            table.append([name, row["metric"], unit, *results, *verdicts])
+            table.append([name, row["metric"], row["unit"], *results, metric.verdict(row.get("limit"))])
 
             if metric.failures:
                 missed.append(f"{name}: {len(metric.failures)} of {len(runs)} rounds failed: {metric.failures[0]}")
-            elif not metric.meets(row.get("must") or {}):
+            elif not metric.meets(row.get("limit")):
                 missed.append(f"{name}: {row['metric']} is outside its limit")
 
-    print_table(["benchmark", "metric", "unit", "median (min–max)", "ratio to the baseline", "limit", "aim"], table)
+    print_table(["benchmark", "metric", "unit", "median (min–max)", "ratio to the baseline", "limit"], table)
     if missed:
         sys.exit("\n".join(dict.fromkeys(missed)))
 

@@ -1,9 +1,11 @@
 """Runs pipelines on a local cluster of three masters and three workers."""
 
 import json
+import os
+import signal
 import subprocess
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -35,9 +37,16 @@ def isolated(squall: Path, folder: Path, *variables: str) -> Command:
     return ["env", "-i", f"HOME={folder}", *variables, squall, "-o", "json"]
 
 
+def kill(processes: Iterable[Path]) -> None:
+    """Kills processes, given their folders in /proc."""
+    for process in processes:
+        with suppress(ProcessLookupError):
+            os.kill(int(process.name), signal.SIGKILL)
+
+
 @dataclass(frozen=True)
 class Cluster:
-    """A running cluster. Use `start` to create one."""
+    """A running cluster. Use `start` or `start_nodes` to create one."""
 
     client: Command
     folder: Path
@@ -73,6 +82,23 @@ class Cluster:
             raise RunError("a slot exited before the pipeline finished")
         wait_for(lambda: not any(slot.exists() for slot in slots), timeout)
 
+    def slots(self, node: str = "") -> Iterator[Path]:
+        """Yields the slots' processes, or only those of one node of `start_nodes`."""
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                if (process / "exe").readlink().is_relative_to(self.folder / node):
+                    yield process
+
+    def kill_node(self, number: int) -> None:
+        """Kills the daemons and the slots of a node of `start_nodes`. The first node has the number 1."""
+        kill([self.workers[number - 1]])
+        kill(self.slots(f"n{number}"))
+
+    def await_members(self) -> None:
+        """Waits until every worker has registered and every master votes."""
+        wait_for(lambda: len(self.call("workers")["workers"]) == NODES)
+        wait_for(lambda: json.dumps(self.call("masters")).count('"follower"') == NODES - 1)
+
     def usage(self) -> Usage:
         """Returns the usage so far. A slot counts only after it has exited."""
         return {
@@ -96,6 +122,36 @@ def start(squall: Path, folder: Path, *variables: str) -> Iterator[Cluster]:
             return [proc(daemon["pid"]) for daemon in ready["processes"] if daemon["role"] == role]
 
         cluster = Cluster([*program, "--connect", ready["connect"]], folder, daemons("master"), daemons("worker"))
-        server.wait_until(lambda: len(cluster.call("workers")["workers"]) == NODES)
-        server.wait_until(lambda: json.dumps(cluster.call("masters")).count('"follower"') == NODES - 1)
+        cluster.await_members()
+        yield cluster
+
+
+@contextmanager
+def start_nodes(squall: Path, folder: Path) -> Iterator[Cluster]:
+    """Like `start`, with the nodes of `squall init` and `squall join`, which use TLS and default settings.
+
+    Each node is one process with a master and a worker. They use the addresses 127.0.77.1 to 127.0.77.3.
+    """
+    nodes: list[Path] = []
+    cluster = Cluster(isolated(squall, folder), folder, masters=nodes, workers=nodes)
+
+    with ExitStack() as stack:
+        # Slots outlive their daemons, so they are killed last.
+        stack.callback(kill, cluster.slots())
+        for number in range(1, NODES + 1):
+            verb = ["init"]
+            if number > 1:
+                (folder / "token").write_text(cluster.call("tokens", "join", "--master")["token"])
+                verb = ["join", "127.0.77.1:7400", "--token-file=token"]
+
+            place = [f"--dir=n{number}", f"--name=n{number}", f"--host=127.0.77.{number}"]
+            server = stack.enter_context(serve([*cluster.client, *verb, *place], folder / f"n{number}.log"))
+            # A worker that is asked to stop would first move its slots to the others.
+            stack.callback(server.child.kill)
+            nodes.append(proc(server.child.pid))
+
+            server.wait_until((folder / ".config/squall/client.toml").exists)
+            server.wait_until(lambda: len(cluster.call("workers")["workers"]) == len(nodes))
+
+        cluster.await_members()
         yield cluster

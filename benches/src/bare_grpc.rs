@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, Stream, StreamExt as _};
@@ -14,13 +15,34 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::carriage::{Window, runtime, watch};
 use crate::error::Error;
+use crate::harness::{WARM_UP, runtime};
+use crate::meter::cpu_seconds;
 
 const MESSAGE: usize = 64 << 10;
 const WINDOW: u32 = 4 << 20;
 const CONNECTION: u32 = 64 << 20;
 const PIECE: u32 = 256 << 10;
+
+/// The growth of a counter during a measurement.
+pub struct Window {
+    /// The increase per second.
+    pub rate: f64,
+    /// The CPU seconds per unit of the counter.
+    pub cost: f64,
+}
+
+/// Waits for the warm-up, and then measures the counter for `seconds`.
+fn watch(counter: &AtomicU64, seconds: f64) -> Result<Window, Error> {
+    std::thread::sleep(WARM_UP);
+    let count_before = counter.load(Relaxed);
+    let cpu_before = cpu_seconds()?;
+    let began = Instant::now();
+
+    std::thread::sleep(Duration::from_secs_f64(seconds));
+    let count = (counter.load(Relaxed) - count_before) as f64;
+    Ok(Window { rate: count / began.elapsed().as_secs_f64(), cost: (cpu_seconds()? - cpu_before) / count })
+}
 
 struct Count(Arc<AtomicU64>);
 

@@ -46,12 +46,6 @@ pub enum Error {
         /// The number that the last bolts received.
         taken: u64,
     },
-    /// The bolt that should have been saturated kept up with its input.
-    #[error("the busy bolt isn't saturated: its spout waited for room for only {:.0} % of the time", blocked * 100.0)]
-    Unsaturated {
-        /// The share of the time for which the spout waited for room.
-        blocked: f64,
-    },
     /// The topology does not run in the way that the benchmark requires.
     #[error("{0}")]
     Shape(&'static str),

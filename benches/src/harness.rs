@@ -15,7 +15,7 @@ use crate::tally::Tally;
 pub type Figures = BTreeMap<String, f64>;
 
 /// The delay before a measurement, which lets buffers grow and rows start to flow.
-const WARM_UP: Duration = Duration::from_millis(500);
+pub const WARM_UP: Duration = Duration::from_millis(500);
 /// How long a topology may take to finish what is in flight.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -29,8 +29,15 @@ pub fn figures<const N: usize>(named: [(&str, f64); N]) -> Figures {
 /// # Errors
 /// Fails if the benchmark does, or the runtime cannot be created.
 pub fn block_on<T>(bench: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
-    runtime.block_on(bench)
+    runtime()?.block_on(bench)
+}
+
+/// Creates a single-threaded runtime.
+///
+/// # Errors
+/// Fails if the runtime cannot be created.
+pub fn runtime() -> Result<tokio::runtime::Runtime, Error> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)
 }
 
 /// A running topology and its components' counters.
@@ -61,32 +68,14 @@ impl Bench {
         Ok(Self { slot, tally, delivery })
     }
 
-    /// Returns a handle for taps.
-    pub fn monitor(&self) -> squall::Monitor {
-        self.slot.monitor()
-    }
-
-    /// Returns the current metrics.
-    pub fn snapshot(&self) -> Snapshot {
-        self.slot.metrics()
-    }
-
     /// Waits for the warm-up, and then measures for `seconds`.
     ///
     /// # Errors
     /// Fails if the CPU time cannot be read.
     pub async fn measure(&self, seconds: f64) -> Result<Window, Error> {
-        self.measure_after(WARM_UP, Duration::from_secs_f64(seconds)).await
-    }
-
-    /// Waits for `pause`, then measures for `length`.
-    ///
-    /// # Errors
-    /// Fails if the CPU time cannot be read.
-    pub async fn measure_after(&self, pause: Duration, length: Duration) -> Result<Window, Error> {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(WARM_UP).await;
         let (before, cpu_s, began) = (self.slot.metrics(), cpu_seconds()?, Instant::now());
-        tokio::time::sleep(length).await;
+        tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
         let (after, cpu_s, seconds) = (self.slot.metrics(), cpu_seconds()? - cpu_s, began.elapsed().as_secs_f64());
         Ok(Window { before, after, seconds, cpu_s })
     }

@@ -1,37 +1,21 @@
 //! Squall's benchmarks: `squall-bench list` lists them, and `squall-bench run NAME` runs one once.
 //!
-//! Both print JSON lines for `cargo xtask bench`, which repeats the runs and compares the results with their targets.
+//! Both print JSON lines for `cargo xtask bench`, which repeats the runs and compares the results with their baselines.
 
 mod allocations;
-mod awaiting;
-mod bare;
 mod bare_grpc;
-mod brokers;
-mod carriage;
 mod catalog;
 mod checkpoints;
 mod cluster;
 mod connectors;
-mod derive;
-mod frames;
 mod harness;
-mod idle;
-mod kafka_latency;
-mod latency;
-mod line;
 mod masters;
-mod memory;
-mod null;
-mod pace;
 mod pair;
 mod plans;
-mod rare;
 mod remote;
-mod rows;
 mod s3;
 mod state;
 mod tally;
-mod web;
 mod words;
 
 use std::process::ExitCode;
@@ -52,10 +36,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one relay process of the baseline for cluster latency.
-    #[command(hide = true)]
-    Relay(cluster::relay::Args),
-    /// List the benchmarks and their targets.
+    /// List the benchmarks and their metrics.
     List,
     /// Run a benchmark once, and print its results.
     Run {
@@ -70,7 +51,6 @@ enum Command {
 fn main() -> ExitCode {
     let benches = catalog::benches();
     match Cli::parse().command {
-        Command::Relay(args) => return cluster::relay::run(&args),
         Command::List => benches.iter().for_each(|bench| println!("{}", bench.json())),
         Command::Run { name, seconds } => {
             let Some(bench) = benches.iter().find(|bench| bench.name == name) else {

@@ -14,8 +14,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::carriage::runtime;
 use crate::error::Error;
+use crate::harness::runtime;
 use crate::meter::cpu_seconds;
 use crate::tally::Tally;
 

@@ -1,6 +1,5 @@
-//! The [`null`](crate::null) benchmark with the spout and the bolt in different slots, over one connection.
+//! Sends rows from a spout to a bolt in another slot, over one connection.
 
-use std::cell::Cell;
 use std::hint::black_box;
 
 use squall::{
@@ -9,12 +8,13 @@ use squall::{
 };
 
 use crate::bare_grpc;
-use crate::carriage::PAYLOAD;
 use crate::error::Error;
 use crate::harness::{Figures, figures};
 use crate::pair::Pair;
-use crate::rows::{Const, Null};
 use crate::tally::Tally;
+
+/// The size of each row's only value, in bytes.
+const PAYLOAD: usize = 100;
 
 /// A row of a hundred bytes.
 #[derive(Tuple)]
@@ -33,15 +33,15 @@ struct Read<'a> {
 const PAYLOADS: usize = 512;
 
 struct Source {
-    sends: Const,
+    tally: Tally,
     payloads: Vec<Bytes>,
-    next: Cell<usize>,
+    sent: u64,
 }
 
 impl Source {
     fn new(tally: &Tally) -> Self {
         let payloads = (0..PAYLOADS).map(|_| vec![7; PAYLOAD].into()).collect();
-        Self { sends: Const::new(tally.clone()), payloads, next: Cell::new(0) }
+        Self { tally: tally.clone(), payloads, sent: 0 }
     }
 }
 
@@ -53,26 +53,34 @@ impl Spout for Source {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
-        let Self { sends, payloads, next } = self;
-        sends.send(out, || {
-            let at = next.get();
-            next.set((at + 1) % PAYLOADS);
-            Load { bytes: payloads[at].clone() }
-        })
+        if self.tally.stopped() {
+            self.tally.sent(std::mem::take(&mut self.sent));
+            return Ok(Next::Done);
+        }
+
+        for _ in 0..out.capacity() {
+            out.emit_with(self.sent, Load { bytes: self.payloads[self.sent as usize % PAYLOADS].clone() });
+            self.sent += 1;
+        }
+        Ok(Next::More)
     }
 }
 
-struct Sink(Null);
+struct Sink {
+    tally: Tally,
+    taken: u64,
+}
 
 impl Bolt for Sink {
     fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
         black_box(tuple.read::<Read<'_>>()?.bytes.len());
-        self.0.count();
+        self.taken += 1;
         Ok(())
     }
 
-    fn watermark(&mut self, to: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.0.watermark(to, out)
+    fn watermark(&mut self, _: Timestamp, _: &mut Collector<'_>) -> Result {
+        self.tally.taken(std::mem::take(&mut self.taken));
+        Ok(())
     }
 }
 
@@ -81,7 +89,7 @@ fn program(delivery: Delivery, tally: &Tally) -> std::result::Result<Program, Er
     let mut topology = TopologyBuilder::new("remote");
     topology.delivery(delivery);
     topology.spout("const", move || Source::new(&sends));
-    topology.bolt("null", move || Sink(Null::new(takes.clone()))).global("const");
+    topology.bolt("null", move || Sink { tally: takes.clone(), taken: 0 }).global("const");
     Ok(topology.build()?)
 }
 

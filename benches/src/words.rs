@@ -1,17 +1,12 @@
 //! Word count: sentences, split, counted by word in keyed state.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::future::OptionFuture;
 use squall::{
     Bolt, BoltContext, Checkpoints, Collector, Declarer, Delivery, Discovery, Next, RecordBatch, Result, Runner,
     Source, SourceCollector, SourceSettings, SplitHandle, Spout, SpoutCollector, SpoutContext, StateHandle, Timestamp,
     TopologyBuilder, Tuple, Value,
 };
-use squall_proto::live::MAX_TAP_RATE;
-use squall_proto::v1::TapRequest;
 
 use crate::error::Error;
 use crate::harness::{Bench, Figures, block_on, figures};
@@ -40,25 +35,8 @@ struct Word<'a> {
     word: &'a str,
 }
 
-/// The sentences that a spout repeats.
-type Text = Arc<[Box<str>]>;
-
-fn five_sentences() -> Text {
-    SENTENCES.map(Box::from).into()
-}
-
-/// Returns sentences of five words that use each of 100,000 keys once. Every key has `bytes` bytes.
-fn many_keys(bytes: usize) -> Text {
-    let key = |number: u128| {
-        let scattered = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-        format!("{scattered:036x}")[36 - bytes..].to_owned()
-    };
-    (0..20_000).map(|sentence| [0, 1, 2, 3, 4].map(|word| key(5 * sentence + word)).join(" ").into()).collect()
-}
-
 struct Sentences {
     tally: Tally,
-    text: Text,
     next: usize,
     sent: usize,
 }
@@ -72,12 +50,12 @@ impl Spout for Sentences {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
         if self.tally.stopped() {
-            self.tally.sent(words_in(&self.text, std::mem::take(&mut self.sent)) as u64);
+            self.tally.sent(words_in(std::mem::take(&mut self.sent)) as u64);
             return Ok(Next::Done);
         }
         for _ in 0..out.capacity() {
-            out.emit_with(self.sent as u64, Sentence { text: &self.text[self.next] });
-            self.next = if self.next + 1 == self.text.len() { 0 } else { self.next + 1 };
+            out.emit_with(self.sent as u64, Sentence { text: SENTENCES[self.next] });
+            self.next = if self.next + 1 == SENTENCES.len() { 0 } else { self.next + 1 };
             self.sent += 1;
         }
         Ok(Next::More)
@@ -117,7 +95,7 @@ impl Source for Replayable {
         const BATCH: usize = 1_024;
         let Some((split, sent)) = &mut self.split else { return Ok(Next::Done) };
         if self.tally.stopped() {
-            self.tally.sent(words_in(&five_sentences(), *sent) as u64);
+            self.tally.sent(words_in(*sent) as u64);
             self.split = None;
             return Ok(Next::Done);
         }
@@ -130,8 +108,8 @@ impl Source for Replayable {
 }
 
 /// Returns the number of words in the first `sentences` sentences of the repeated text.
-fn words_in(text: &Text, sentences: usize) -> usize {
-    let words: Vec<_> = text.iter().map(|sentence| sentence.split(' ').count()).collect();
+fn words_in(sentences: usize) -> usize {
+    let words: Vec<_> = SENTENCES.iter().map(|sentence| sentence.split(' ').count()).collect();
     let (rounds, rest) = (sentences / words.len(), sentences % words.len());
     rounds * words.iter().sum::<usize>() + words[..rest].iter().sum::<usize>()
 }
@@ -180,20 +158,17 @@ impl Bolt for Count {
     }
 }
 
-fn topology(text: Text, spouts: u32, delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder {
+fn topology(delivery: Delivery, tally: &Tally) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("word-count");
     topology.delivery(delivery);
     let of = tally.clone();
-    let sentences = move || Sentences { tally: of.clone(), text: text.clone(), next: 0, sent: 0 };
-    topology.spout("sentences", sentences).parallelism(spouts);
-    with_bolts(topology, chained, tally)
+    let sentences = move || Sentences { tally: of.clone(), next: 0, sent: 0 };
+    topology.spout("sentences", sentences).parallelism(PARALLELISM);
+    with_bolts(topology, tally)
 }
 
-fn with_bolts(mut topology: TopologyBuilder, chained: bool, tally: &Tally) -> TopologyBuilder {
-    let split = topology.bolt("split", || Split).parallelism(PARALLELISM).shuffle("sentences");
-    if !chained {
-        split.unchained();
-    }
+fn with_bolts(mut topology: TopologyBuilder, tally: &Tally) -> TopologyBuilder {
+    topology.bolt("split", || Split).parallelism(PARALLELISM).shuffle("sentences");
     let of = tally.clone();
     let count = topology.bolt("count", move || Count { tally: of.clone(), counts: None });
     count.parallelism(PARALLELISM).fields("split", ["word"]);
@@ -204,71 +179,21 @@ fn with_bolts(mut topology: TopologyBuilder, chained: bool, tally: &Tally) -> To
 ///
 /// # Errors
 /// Fails if the counts differ from the words sent, or a row is not acked.
-pub fn run(delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
-    measure(five_sentences(), PARALLELISM, delivery, chained, seconds)
-}
-
-/// Compares 100,000 keys of 36 bytes, which are allocated, with as many of 16 bytes, which are stored inline.
-///
-/// # Errors
-/// Fails if the counts differ from the words sent.
-pub fn run_long_keys(seconds: f64) -> Result<Figures, Error> {
-    let run = |bytes| measure(many_keys(bytes), PARALLELISM, Delivery::AtLeastOnce, true, seconds / 2.0);
-    Ok(compared(run(36)?, run(16)?))
-}
-
-/// Compares at-most-once with at-least-once delivery in the topology of `squall new`, which has one spout.
-///
-/// # Errors
-/// Fails if the counts differ from the words sent.
-pub fn run_one_spout(seconds: f64) -> Result<Figures, Error> {
-    let run = |delivery| measure(five_sentences(), 1, delivery, true, seconds / 2.0);
-    Ok(compared(run(Delivery::AtMostOnce)?, run(Delivery::AtLeastOnce)?))
-}
-
-/// Compares word count with a tap on `split` at the highest rate against the same run without. With `open` unset, the
-/// tap is closed again before each measurement.
-///
-/// A shared machine's speed varies by more than a tap costs. The run therefore measures many pairs of short windows, in
-/// alternating order, and scales the median rate without a tap by the median ratio within a pair.
-///
-/// # Errors
-/// Fails if the counts differ from the words sent.
-pub fn run_tap(open: bool, seconds: f64) -> Result<Figures, Error> {
-    const WINDOW: Duration = Duration::from_millis(50);
+pub fn run(delivery: Delivery, seconds: f64) -> Result<Figures, Error> {
     block_on(async {
         let tally = Tally::default();
-        let topology = topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally);
-        let bench = Bench::start(topology, tally).await?;
-        let request = TapRequest { component: "split".to_owned(), rate: MAX_TAP_RATE, ..TapRequest::default() };
-        // A new tap starts with a second of credit. The pause lets it read that burst before the window starts.
-        let rate = async || bench.measure_after(WINDOW + WINDOW / 5, WINDOW).await.map(|it| it.rate("count"));
-        let tapped_rate = async || {
-            let tap = squall_runtime::live::tap(&bench.monitor(), &request).expect("the topology has this stream");
-            let reader = Some(tap).filter(|_| open).map(|tap| tap.for_each(|_| async {}));
-            tokio::select! {
-                rate = rate() => rate,
-                Some(()) = OptionFuture::from(reader) => unreachable!("a tap ends only when it is dropped"),
-            }
-        };
-        bench.measure(0.0).await?;
-        let (mut bases, mut ratios) = (Vec::new(), Vec::new());
-        for pair in 0..=(seconds / (2 * WINDOW).as_secs_f64()) as usize {
-            let (base, tapped) = if pair % 2 == 0 {
-                (rate().await?, tapped_rate().await?)
-            } else {
-                let tapped = tapped_rate().await?;
-                (rate().await?, tapped)
-            };
-            bases.push(base);
-            ratios.push(tapped / base);
-        }
+        let bench = Bench::start(topology(delivery, &tally), tally).await?;
+        let window = bench.measure(seconds).await?;
         bench.finish("words").await?;
-        let [base, ratio] = [bases, ratios].map(|mut values| {
-            values.sort_by(f64::total_cmp);
-            values[values.len() / 2]
-        });
-        Ok(figures([("mwords_s", base * ratio), ("mwords_s_base", base)]))
+        let mut figures = figures([
+            ("cpu_s_per_m", window.cpu_s / window.millions("count")),
+            ("mwords_s", window.rate("count")),
+            ("cores", window.cpu_s / window.seconds),
+        ]);
+        if delivery == Delivery::AtLeastOnce {
+            figures.insert("complete_ms".to_owned(), window.complete_ms());
+        }
+        Ok(figures)
     })
 }
 
@@ -283,7 +208,7 @@ pub fn run_checkpoints(seconds: f64) -> Result<Figures, Error> {
     let source = move || Replayable { tally: of.clone(), text: SENTENCES.map(Value::from), split: None };
     topology.source("sentences", SourceSettings::default(), source).parallelism(PARALLELISM);
     let folder = tempfile::tempdir().map_err(|error| Error::System("a folder", error))?;
-    let runner = Runner::new(with_bolts(topology, true, &tally).build()?).state_dir(folder.path());
+    let runner = Runner::new(with_bolts(topology, &tally).build()?).state_dir(folder.path());
     // Each sample is the time, the CPU time and the millions of words. The first ends the warm-up.
     let mut samples: Vec<[f64; 3]> = Vec::new();
     crate::checkpoints::succeed(runner.every(Duration::from_millis(500), |progress| {
@@ -300,31 +225,13 @@ pub fn run_checkpoints(seconds: f64) -> Result<Figures, Error> {
     let [first, .., last] = samples[..] else { return Err(Error::Shape("the run ended during its warm-up")) };
     let [time, cpu_s, millions] = [0, 1, 2].map(|at| last[at] - first[at]);
     let own = figures([("cpu_s_per_m", cpu_s / millions), ("mwords_s", millions / time)]);
-    Ok(compared(own, run(Delivery::AtLeastOnce, true, seconds / 2.0)?))
+    Ok(compared(own, run(Delivery::AtLeastOnce, seconds / 2.0)?))
 }
 
 /// Adds the figures of `base` under names that end in `_base`.
 pub fn compared(mut figures: Figures, base: Figures) -> Figures {
     figures.extend(base.into_iter().map(|(name, value)| (format!("{name}_base"), value)));
     figures
-}
-
-fn measure(text: Text, spouts: u32, delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
-    block_on(async {
-        let tally = Tally::default();
-        let bench = Bench::start(topology(text, spouts, delivery, chained, &tally), tally).await?;
-        let window = bench.measure(seconds).await?;
-        bench.finish("words").await?;
-        let mut figures = figures([
-            ("cpu_s_per_m", window.cpu_s / window.millions("count")),
-            ("mwords_s", window.rate("count")),
-            ("cores", window.cpu_s / window.seconds),
-        ]);
-        if delivery == Delivery::AtLeastOnce {
-            figures.insert("complete_ms".to_owned(), window.complete_ms());
-        }
-        Ok(figures)
-    })
 }
 
 /// Compares at-least-once word count in two slots, where half of the words cross between them, with one slot.
@@ -335,11 +242,11 @@ pub fn run_remote(seconds: f64) -> Result<Figures, Error> {
     let tally = Tally::default();
     // Each slot gets one task of each component.
     let tasks: [&[u16]; 2] = [&[1, 3, 5], &[2, 4, 6]];
-    let program = || Ok(topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally).build()?);
+    let program = || Ok(topology(Delivery::AtLeastOnce, &tally).build()?);
     let pair = Pair::start(program, tasks, &tally)?;
     let window = pair.measure("count", seconds / 2.0)?;
     pair.finish("words")?;
-    let together = run(Delivery::AtLeastOnce, true, seconds / 2.0)?;
+    let together = run(Delivery::AtLeastOnce, seconds / 2.0)?;
     Ok(figures([
         ("mwords_s", window.millions / window.seconds),
         ("mwords_s_base", together["mwords_s"]),
@@ -356,17 +263,7 @@ mod tests {
     fn the_word_total_includes_a_partial_pass_over_the_text() {
         for sentences in 0..12 {
             let said = (0..sentences).map(|at| SENTENCES[at % SENTENCES.len()].split(' ').count());
-            assert_eq!(words_in(&five_sentences(), sentences), said.sum::<usize>());
-        }
-    }
-
-    #[test]
-    fn the_many_keys_are_distinct_and_equally_long() {
-        for bytes in [16, 36] {
-            let text = many_keys(bytes);
-            let keys: std::collections::BTreeSet<_> = text.iter().flat_map(|sentence| sentence.split(' ')).collect();
-            assert_eq!(keys.len(), 100_000);
-            assert!(keys.iter().all(|key| key.len() == bytes));
+            assert_eq!(words_in(sentences), said.sum::<usize>());
         }
     }
 }

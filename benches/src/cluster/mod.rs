@@ -2,22 +2,16 @@
 //!
 //! The virtual hosts need root.
 
-pub mod daemon;
 pub mod failover;
-pub mod hops;
-pub mod idle;
 pub mod rebalance;
-pub mod relay;
-pub mod submit;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use squall_benches::gauge::{self, BUCKETS, most_of};
 use squall_tests::curve::{Curve, Watch};
 use squall_tests::until_at;
-use squall_tests::whole::{SlotProcess, Whole};
+use squall_tests::whole::Whole;
 
 use crate::error::Error;
 use crate::harness::{Figures, figures};
@@ -64,12 +58,7 @@ fn hosts(count: usize) -> Result<Whole, Error> {
 impl Bed {
     /// Starts three sources that each emit `rate` events per second over `keys` keys. `more` goes to `squall submit`.
     async fn start(rate: f64, keys: u64, more: &[&str]) -> Result<Self, Error> {
-        Self::on(hosts(3)?, "squall-bench-flow", (rate, keys), more).await
-    }
-
-    /// Starts the topology that sends events around three hosts.
-    async fn round(rate: f64, keys: u64) -> Result<Self, Error> {
-        Self::on(hosts(3)?, "squall-bench-ring", (rate, keys), &["--hard-cpu"]).await
+        Self::on(hosts(3)?, (rate, keys), more).await
     }
 
     /// Starts the topology at half of the highest rate that the cluster sustains, which it first measures under
@@ -83,13 +72,13 @@ impl Bed {
         full.cluster.json(&["kill", FLOW, "--after", "0s", "--wait"]).map_err(Error::Verb)?;
         std::fs::remove_dir_all(&full.gauges).map_err(|it| Error::System("a folder", it))?;
         eprintln!("{sustained:.0} events/s are sustained");
-        Self::on(full.cluster, "squall-bench-flow", (sustained / 2.0 / 3.0, keys), &[]).await
+        Self::on(full.cluster, (sustained / 2.0 / 3.0, keys), &[]).await
     }
 
-    async fn on(cluster: Whole, program: &str, (rate, keys): (f64, u64), more: &[&str]) -> Result<Self, Error> {
+    async fn on(cluster: Whole, (rate, keys): (f64, u64), more: &[&str]) -> Result<Self, Error> {
         let gauges = cluster.folder().join("gauges");
         std::fs::create_dir(&gauges).map_err(|it| Error::System("a folder", it))?;
-        submit(&cluster, &beside(program)?, &gauges, (rate, keys), more)?;
+        submit(&cluster, &beside("squall-bench-flow")?, &gauges, (rate, keys), more)?;
         cluster.running(FLOW).await;
         let counted = gauges.clone();
         let watch = Watch::new(move || sink(&counted).map_or(0, |it| it.first().copied().unwrap_or(0)));
@@ -97,8 +86,8 @@ impl Bed {
     }
 
     /// Waits until every worker is alive and has slots, no migration is running, and the full rate arrives. Returns the
-    /// leader and the slots.
-    async fn settled(&self) -> (String, BTreeSet<SlotProcess>) {
+    /// leader.
+    async fn settled(&self) -> String {
         let look = || async {
             let status = self.cluster.json(&["status"])?;
             let leader = status["leader"].as_str().filter(|it| !it.is_empty()).ok_or("nobody leads")?.to_owned();
@@ -117,7 +106,7 @@ impl Bed {
             let (now, since) = (self.watch.now(), self.watch.now().saturating_sub(Duration::from_secs(3)));
             let curve = self.watch.since(since);
             match curve.back(since, self.rate) == Some(since) {
-                true => Ok((leader, slots)),
+                true => Ok(leader),
                 false => Err(format!("{:.0} of {} in the worst second", curve.worst_second(since, now), self.rate)),
             }
         };
@@ -132,11 +121,6 @@ impl Bed {
             workers.iter().find(|it| it["state"] != "alive").map_or(Ok(()), |it| Err(it.to_string()))
         };
         until_at(PAUSE, "every worker", SOON, look).await;
-    }
-
-    /// Returns the number of times that the topology's slots have lost a peer.
-    async fn streams_lost(&self) -> u64 {
-        until_at(PAUSE, "what was lost", SOON, || async { self.cluster.streams_lost(FLOW) }).await
     }
 
     /// Spreads the executors over all workers again, and retries if the migration is undone.

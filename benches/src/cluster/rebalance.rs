@@ -1,6 +1,6 @@
 //! Measures a rebalance that splits executors while they hold state for a million keys.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use squall_tests::until_at;
 
@@ -12,10 +12,10 @@ use crate::harness::{Figures, block_on};
 const RATE: f64 = 20_000.0;
 const KEYS: u64 = 1_000_000;
 
-/// Repeatedly rebalances from 4 executors to 8. Reports the worst latency in each rebalance, and the events lost.
+/// Repeatedly rebalances from 4 executors to 8. Reports the worst latency in each rebalance.
 ///
 /// # Errors
-/// Fails if the cluster refuses a command.
+/// Fails if the cluster refuses a command, or an event is lost or fails.
 pub fn run(seconds: f64) -> Result<Figures, Error> {
     block_on(async {
         let bed = Bed::start(RATE, KEYS, &["--", "--parallelism", "sink=4"]).await?;
@@ -37,31 +37,12 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
             worst.push(Duration::from_secs_f64(took / 1e3));
             bed.resize(4, 2 * turn + 2).await?;
         }
-        let lost = bed.missing().await?;
-        let failed = bed.sources()?[2];
-        let mut figures = of_thirty(worst);
-        figures.extend([("lost".to_owned(), lost), ("failed".to_owned(), failed as f64)]);
-        Ok(figures)
-    })
-}
 
-/// Alternately halves and doubles the sink's executors in a topology of 100 executors. Reports the time from the
-/// command until the handover is complete, which the CLI polls for every 200 ms.
-///
-/// # Errors
-/// Fails if the cluster refuses a command.
-pub fn hundred(seconds: f64) -> Result<Figures, Error> {
-    block_on(async {
-        let bed = Bed::start(RATE, KEYS / 10, &["--", "--parallelism", "pass=73", "--parallelism", "sink=24"]).await?;
-        let mut took = Vec::new();
-        for turn in 0..times(seconds, 4.0) {
-            bed.settled().await;
-            let (sinks, began) = (if turn % 2 == 0 { "sink=12" } else { "sink=24" }, Instant::now());
-            bed.cluster.json(&["rebalance", FLOW, "--parallelism", sinks, "--wait"]).map_err(Error::Verb)?;
-            eprintln!("turn {turn}, {sinks}: {:?}", began.elapsed());
-            took.push(began.elapsed());
+        bed.check_counts().await?;
+        if bed.sources()?[2] > 0 {
+            return Err(Error::Shape("events failed during a rebalance"));
         }
-        Ok(of_thirty(took))
+        Ok(of_thirty(worst))
     })
 }
 
@@ -79,8 +60,8 @@ impl Bed {
         Ok(())
     }
 
-    /// Pauses the sources, and returns the number of emitted events minus the total in keyed state.
-    async fn missing(&self) -> Result<f64, Error> {
+    /// Pauses the sources, and fails unless the total in keyed state equals the number of emitted events.
+    async fn check_counts(&self) -> Result<(), Error> {
         self.cluster.json(&["deactivate", FLOW]).map_err(Error::Verb)?;
         let mut last = u64::MAX;
         let still = || {
@@ -101,6 +82,6 @@ impl Bed {
         };
         let told = until_at(PAUSE, "what all sinks have counted", SOON, told).await;
         let emitted = self.sources()?[0];
-        Ok(emitted as f64 - told as f64)
+        if emitted == told { Ok(()) } else { Err(Error::Counts { what: "events", sent: emitted, taken: told }) }
     }
 }

@@ -1,9 +1,6 @@
 //! Benchmarks of the control plane: three master processes of a release build, with real disks and direct clients.
 
-pub mod activates;
 pub mod failover;
-pub mod idle;
-pub mod start;
 pub mod streams;
 
 use std::hash::{BuildHasher as _, RandomState};
