@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use squall_component::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
+use squall_proto::files::{self, Listing};
 use squall_proto::internal::cell_response::Outcome;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{
-    CellOperation, CellRequest, CellResponse, CellResult, CellSwap, DeleteFiles, FileOperation, FileResult, FromSlot,
-    ListFiles, PutFile, from_slot,
+    CellOperation, CellRequest, CellResponse, CellResult, CellSwap, FileOperation, FileResult, FromSlot, PutFile,
+    from_slot,
 };
 use squall_proto::slot;
 use squall_types::Code;
@@ -176,11 +177,22 @@ impl Store for WorkerStore {
     }
 
     fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
-        Box::pin(async move { Ok(self.call_file(Kind::List(ListFiles {})).await?.names) })
+        Box::pin(async move {
+            let mut listing = Listing::default();
+            while let Some(request) = listing.next_request() {
+                listing.add(self.call_file(Kind::List(request)).await?);
+            }
+            Ok(listing.into_names())
+        })
     }
 
     fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
-        Box::pin(async move { self.call_file(Kind::Delete(DeleteFiles { names: names.to_vec() })).await.map(drop) })
+        Box::pin(async move {
+            for request in files::deletions(names) {
+                self.call_file(Kind::Delete(request)).await?;
+            }
+            Ok(())
+        })
     }
 }
 

@@ -199,6 +199,9 @@ pub struct Identity {
     /// True if this master refuses checkpoint files, because its disk is nearly full.
     #[prost(bool, tag = "19")]
     pub is_disk_low: bool,
+    /// Why this master keeps failing to delete a checkpoint file. Empty if it has no such file.
+    #[prost(string, tag = "20")]
+    pub cleanup_error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Denial {
@@ -1354,8 +1357,18 @@ pub struct PutFile {
     #[prost(bytes = "bytes", tag = "2")]
     pub data: ::prost::bytes::Bytes,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListFiles {}
+/// Lists files in ascending order of their names. Workers and masters of release 0.4 and earlier ignore both fields, so
+/// the response to any request may be the whole list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFiles {
+    /// Asks for one page of at most 8,192 names. If false, the response is never cut short, and may exceed 4 MiB.
+    #[prost(bool, tag = "1")]
+    pub paged: bool,
+    /// Lists only the names that follow this one: the `next_after` of the previous page. Empty for the first page.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+}
+/// Deletes files. Callers send at most 1,024 names at a time. A worker splits the larger requests of older programs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteFiles {
     #[prost(string, repeated, tag = "1")]
@@ -1372,6 +1385,9 @@ pub struct FileResult {
     /// The shortest time between the topology's early checkpoints. 0 allows none.
     #[prost(uint32, tag = "3")]
     pub early_interval_ms: u32,
+    /// The `after` of the next page. Empty if the listing is complete. A page without names may still have a next one.
+    #[prost(string, tag = "4")]
+    pub next_after: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessRequest {

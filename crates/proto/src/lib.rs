@@ -5,6 +5,7 @@
 //! validates them.
 
 mod failure;
+pub mod files;
 pub mod live;
 mod reflection;
 pub mod slot;

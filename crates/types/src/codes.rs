@@ -103,6 +103,8 @@ codes! {
     CHECKPOINT_INCOMPATIBLE = Code::new(2946);
     /// There is no checkpoint.
     NO_CHECKPOINT = Code::new(2947);
+    /// Old checkpoint files cannot be deleted.
+    CHECKPOINT_CLEANUP_FAILED = Code::new(2949);
     /// The master is already a member.
     ALREADY_MEMBER = Code::new(4001);
     /// Another membership change is in progress.

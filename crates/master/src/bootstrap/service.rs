@@ -70,6 +70,7 @@ impl Formation for FormationService {
             epoch: core.map_or(0, |core| core.read().epoch().get()),
             missing_checkpoint_files: shortfall.missing_files,
             is_disk_low: shortfall.is_disk_low,
+            cleanup_error: shortfall.cleanup_error.unwrap_or_default(),
         }))
     }
 

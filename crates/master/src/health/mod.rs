@@ -218,11 +218,11 @@ impl ClusterSnapshot<'_> {
     }
 
     fn shortfall(&self, id: RaftId) -> Shortfall {
-        self.view.and_then(|view| view.shortfalls.get(&id)).copied().unwrap_or_default()
+        self.view.and_then(|view| view.shortfalls.get(&id)).cloned().unwrap_or_default()
     }
 
     fn shortfall_issues(&self) -> impl Iterator<Item = v1::Concern> {
-        self.state.members().iter().filter_map(|(id, member)| self.shortfall(*id).issue(&member.membership.name))
+        self.state.members().iter().flat_map(|(id, member)| self.shortfall(*id).issues(&member.membership.name))
     }
 
     fn is_alive(&self, id: RaftId) -> bool {

@@ -76,7 +76,11 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     if answer.raft_id == id.get() {
         core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));
 
-        let shortfall = Shortfall { missing_files: answer.missing_checkpoint_files, is_disk_low: answer.is_disk_low };
+        let shortfall = Shortfall {
+            missing_files: answer.missing_checkpoint_files,
+            is_disk_low: answer.is_disk_low,
+            cleanup_error: Some(std::mem::take(&mut answer.cleanup_error)).filter(|error| !error.is_empty()),
+        };
         core.shortfalls.record(id, shortfall);
     }
     let waiting = PendingReports {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use squall_proto::files::Listing;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::store_client::StoreClient;
 use squall_proto::internal::{
@@ -33,10 +34,18 @@ async fn start(master: &Master) -> Worker {
     worker
 }
 
-async fn access(master: &Master, worker: &str, kind: Kind) -> Result<FileResult, Code> {
+fn file_request(worker: &str, kind: Kind) -> AccessFileRequest {
     let operation = Some(FileOperation { kind: Some(kind) });
-    let request = AccessFileRequest { worker: worker.to_owned(), topology: "words".to_owned(), store_id: 0, operation };
+    AccessFileRequest { worker: worker.to_owned(), topology: "words".to_owned(), store_id: 0, operation }
+}
+
+async fn access(master: &Master, worker: &str, kind: Kind) -> Result<FileResult, Code> {
+    let request = file_request(worker, kind);
     within(StoreClient::new(master.channel()).access_file(request)).await.map(tonic::Response::into_inner).map_err(code)
+}
+
+fn first_page() -> ListFiles {
+    ListFiles { paged: true, after: String::new() }
 }
 
 fn put(name: &str) -> Kind {
@@ -81,11 +90,84 @@ async fn workers_access_only_their_topologies_and_clients_write_only_holds() {
         let request = v1::SetCheckpointHoldRequest { topology: "words".to_owned(), name: name.to_owned(), release };
         assert_eq!(within(client.set_hold(request)).await.map(drop).map_err(code), expected);
     }
-    assert_eq!(access(&master, "w1", Kind::List(ListFiles {})).await.unwrap().names, ["a", "hold-1-2"]);
+    assert_eq!(access(&master, "w1", Kind::List(ListFiles::default())).await.unwrap().names, ["a", "hold-1-2"]);
     for (topology, expected) in [("words", Ok(Some("head".into()))), ("other", Err(codes::UNKNOWN_TOPOLOGY))] {
         let response = within(client.get(v1::GetCheckpointsRequest { topology: topology.to_owned() })).await;
         assert_eq!(response.map(|response| response.into_inner().head).map_err(code), expected);
     }
+}
+
+#[tokio::test]
+async fn a_listing_of_over_4_mib_comes_in_pages_or_whole_but_never_cut_short() {
+    let mut three = Three::formed().await;
+    let leader = three.leader().await;
+    let _worker = start(three.get(leader)).await;
+    access(three.get(leader), "w1", put("a")).await.unwrap();
+
+    // Only one follower has the files, so their names must pass from master to master.
+    let holder = (0..3).find(|number| *number != leader && copy(&three, *number).is_some()).unwrap();
+    three.kill(holder).await;
+    let original = copy(&three, holder).unwrap();
+    let mut expected: Vec<_> = (0..33_000).map(|number| format!("{number:0128}")).collect();
+    for name in &expected {
+        std::fs::hard_link(&original, original.with_file_name(name)).unwrap();
+    }
+    expected.push("a".to_owned());
+
+    // Without the third master, every listing waits for that follower.
+    three.start(holder).await;
+    within(three.get(holder).node.ready()).await;
+    three.kill(3 - leader - holder).await;
+    let master = three.get(leader);
+    crate::support::until(async || access(master, "w1", Kind::List(first_page())).await.is_ok()).await;
+
+    let mut listing = Listing::default();
+    while let Some(request) = listing.next_request() {
+        listing.add(access(master, "w1", Kind::List(request)).await.unwrap());
+    }
+    assert!(listing.into_names() == expected, "the pages differ from the files");
+
+    // A worker of release 0.4 sets no field, and accepts 4 MiB.
+    let request = file_request("w1", Kind::List(ListFiles::default()));
+    let mut client = StoreClient::new(master.channel());
+    let refused = within(client.access_file(request.clone())).await.map(drop).unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::OutOfRange, "{refused}");
+
+    // A program of that release gets the whole list through a newer worker.
+    let mut client = client.max_decoding_message_size(squall_proto::MAX_RESPONSE_BYTES);
+    let whole = within(client.access_file(request)).await.unwrap().into_inner();
+    assert!(whole.names == expected && whole.next_after.is_empty(), "the list has {} names", whole.names.len());
+}
+
+#[tokio::test]
+async fn a_follower_that_cannot_delete_a_file_is_amber_until_it_can() {
+    let three = Three::formed().await;
+    let master = three.get(three.leader().await);
+    let follower = three.follower();
+    let _worker = start(master).await;
+    access(master, "w1", put("a")).await.unwrap();
+    until("the follower has the file", || copy(&three, follower).is_some()).await;
+
+    // Not even root can delete a folder as if it were a file.
+    let path = copy(&three, follower).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    std::fs::create_dir(&path).unwrap();
+
+    // The deletions succeed, because a majority performs them.
+    let concern_after_deletion = async || {
+        access(master, "w1", Kind::Delete(DeleteFiles { names: vec!["a".to_owned()] })).await.unwrap();
+        let concerns = master.status().await.concerns;
+        concerns.into_iter().find(|concern| concern.code.parse() == Ok(codes::CHECKPOINT_CLEANUP_FAILED))
+    };
+    crate::support::until(async || concern_after_deletion().await.is_some()).await;
+
+    let concern = concern_after_deletion().await.unwrap();
+    assert_eq!(concern.health(), v1::Health::Amber);
+    assert_eq!(concern.subject, format!("master m{follower}"));
+    assert!(concern.cause.contains(path.to_str().unwrap()), "{concern:?}");
+
+    std::fs::remove_dir(&path).unwrap();
+    crate::support::until(async || concern_after_deletion().await.is_none()).await;
 }
 
 #[tokio::test]

@@ -25,14 +25,15 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
 use super::CheckpointStats;
+use super::cleanup::Cleanup;
 use super::splits::Unassigned;
 use super::stats::extension_warning;
 
 /// A checkpoint is late after this long, or after three intervals if that is longer.
 const LATE_AFTER: Duration = Duration::from_secs(10);
-/// While the store is full, old files are deleted at this interval. Normally a commit triggers the deletion, but none
-/// can succeed then.
-const DELETE_WHILE_FULL: Duration = Duration::from_secs(2);
+/// The interval between deletions of old files while the store is full or deletions fail. Normally a commit triggers
+/// the deletion, but a full store accepts none, and an idle topology makes few.
+const DELETION_RETRY: Duration = Duration::from_secs(2);
 /// The time that an ending generation spends on deleting old files.
 const LAST_DELETION: Duration = Duration::from_secs(2);
 /// The interval between the checkpoints of an idle topology. They advance replication slots and renew Kafka's markers.
@@ -159,6 +160,7 @@ pub struct Coordinator {
     committed: BTreeSet<usize>,
     /// The deletion of old files that is in progress. There is at most one.
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
+    cleanup: Cleanup,
 }
 
 impl Coordinator {
@@ -210,6 +212,7 @@ impl Coordinator {
             passed: BTreeSet::new(),
             committed: BTreeSet::new(),
             deletion: FuturesUnordered::new(),
+            cleanup: Cleanup::default(),
         }
     }
 
@@ -271,6 +274,8 @@ impl Coordinator {
                 self.set_idle(self.protocol.is_idle());
                 self.handle.status().1 = None;
             }
+
+            let repeats_deletion = self.is_paused || self.cleanup.is_failing();
             tokio::select! {
                 biased;
                 report = self.reports.recv() => {
@@ -278,13 +283,35 @@ impl Coordinator {
                     self.receive(participant, report)?;
                 }
                 () = self.handle.0.changed.notified() => {}
-                Some(deleted) = self.deletion.next() => log_deletion(deleted),
+                Some(deleted) = self.deletion.next() => {
+                    if deleted.is_err() {
+                        delete_at = Instant::now() + DELETION_RETRY;
+                    }
+                    self.record_deletion(deleted);
+                }
                 Some(()) = OptionFuture::from(deadline) => {}
-                () = sleep_until(delete_at), if self.is_paused && self.deletion.is_empty() => {
-                    delete_at = Instant::now() + DELETE_WHILE_FULL;
+                () = sleep_until(delete_at), if repeats_deletion && self.deletion.is_empty() => {
+                    delete_at = Instant::now() + DELETION_RETRY;
                     self.deletion.push(Box::pin(self.claim.delete_old_files()));
                 }
             }
+        }
+    }
+
+    /// Records the result of a deletion of old files. The next deletion repeats the work of a failed one.
+    fn record_deletion(&mut self, deleted: Result<(), StoreError>) {
+        match (&deleted, self.cleanup.is_failing()) {
+            (Err(error), false) => tracing::warn!(%error, "cannot delete old checkpoint files; retrying"),
+            (Err(error), true) => tracing::debug!(%error, "still cannot delete old checkpoint files"),
+            (Ok(()), true) => tracing::info!("old checkpoint files are being deleted again"),
+            (Ok(()), false) => {}
+        }
+        self.cleanup.record(deleted, Instant::now());
+
+        let issue = self.cleanup.issue();
+        let previous = std::mem::replace(&mut self.handle.status().0.cleanup, issue.clone());
+        if let (None, Some(issue)) = (previous, issue) {
+            tracing::warn!(code = %issue.code, "{}; {}", issue.cause, issue.next_step);
         }
     }
 
@@ -372,7 +399,9 @@ impl Coordinator {
             Action::End(ended) => {
                 retry!(self.claim.set_at_rest(true))?;
                 self.handle.status().1 = None;
-                timeout(LAST_DELETION, self.claim.delete_old_files()).await.into_iter().for_each(log_deletion);
+                if let Ok(deleted) = timeout(LAST_DELETION, self.claim.delete_old_files()).await {
+                    self.record_deletion(deleted);
+                }
                 return Ok(Some(ended));
             }
         };
@@ -470,7 +499,11 @@ impl Coordinator {
                     tracing::error!(code = %error.code(), "{PAUSED_CAUSE}: {error}");
                     self.broadcast(Command::Pause(true)).await?;
                 }
-                log_deletion(self.claim.delete_old_files().await);
+
+                // A deletion that is between two pages of its listing would take the files deleted here for lost.
+                self.deletion.clear();
+                let deleted = self.claim.delete_old_files().await;
+                self.record_deletion(deleted);
             }
             retries.wait(&error).await;
         }
@@ -489,13 +522,6 @@ impl Coordinator {
 
 fn disconnected() -> CheckpointError {
     CheckpointError::Failed("the connection to a slot was lost".to_owned())
-}
-
-/// Logs a failed deletion. The next one deletes the same files.
-fn log_deletion(deleted: Result<(), StoreError>) {
-    if let Err(error) = deleted {
-        tracing::warn!(%error, "cannot delete old checkpoint files");
-    }
 }
 
 fn millis(at: Timestamp) -> u64 {

@@ -4,6 +4,7 @@
 //! [`Participant`] in each slot. They exchange [`Command`]s and [`Report`]s over channels: directly in a [`LocalRun`],
 //! and over the network in a cluster. Starting a new generation from the newest committed checkpoint is always correct.
 
+mod cleanup;
 mod coordinator;
 mod local;
 mod splits;

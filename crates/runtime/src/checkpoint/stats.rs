@@ -52,6 +52,8 @@ pub struct CheckpointStats {
     pub kept: Option<Issue>,
     /// A warning that long pauses have extended the interval.
     pub extended: Option<Issue>,
+    /// A warning that the deletion of old files keeps failing.
+    pub cleanup: Option<Issue>,
 }
 
 impl CheckpointStats {
@@ -64,7 +66,7 @@ impl CheckpointStats {
 
     /// Returns the problems that do not concern the checkpoint in progress.
     pub fn warnings(&self) -> impl Iterator<Item = Issue> {
-        [&self.warning, &self.kept, &self.extended].into_iter().flatten().cloned()
+        [&self.warning, &self.kept, &self.extended, &self.cleanup].into_iter().flatten().cloned()
     }
 }
 

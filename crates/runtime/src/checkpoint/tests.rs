@@ -1,6 +1,7 @@
 //! Tests of idle topologies, in simulated time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use squall_component::sink::{CommitId, Rejects, Rows, Sink, SinkError};
 use squall_component::source::{
     Discovery, EventTime, RecordBatch, Source, SourceCollector, SourceSettings, Split, SplitHandle, declare_source,
 };
-use squall_component::store::{MemoryStore, Store};
+use squall_component::store::{Bytes, Cell, MemoryStore, Store, StoreError, StoreFuture, Swap};
 use squall_engine::state::{TimeDomain, Timer, TimerHandle};
 use squall_state::ValueState;
 use squall_types::topology::{Checkpoints, Component, Execution, Fields, Grouping, Input, Kind, Topology};
-use squall_types::{StreamId, Timestamp, Tuple, Value, lock};
+use squall_types::{StreamId, Timestamp, Tuple, Value, codes, lock};
 use tokio::time::{sleep, timeout};
 
 use super::LocalRun;
@@ -286,6 +287,63 @@ async fn connectors_are_opening_until_their_first_attempt_ends() {
             assert_eq!(slot.monitor().statuses()[2].report.as_ref().is_some_and(|it| it.fatal), has_no_table);
         }
     }
+}
+
+/// A store whose listings can be made to fail.
+#[derive(Default)]
+struct Unlistable {
+    inner: MemoryStore,
+    fails: AtomicBool,
+}
+
+impl Store for Unlistable {
+    fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
+        self.inner.get(key)
+    }
+
+    fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap> {
+        self.inner.swap(key, expected, value)
+    }
+
+    fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        self.inner.put_file(name, data)
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        self.inner.get_file(name)
+    }
+
+    fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
+        if self.fails.load(Ordering::Relaxed) {
+            return Box::pin(std::future::ready(Err(StoreError::unavailable("listing is denied"))));
+        }
+        self.inner.list_files()
+    }
+
+    fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
+        self.inner.delete_files(names)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_topology_reports_a_failing_cleanup_until_it_works_again() {
+    let store = Arc::new(Unlistable::default());
+    let program = program(&Connector::default(), |_| {}).with_store(store.clone());
+    let mut run = LocalRun::start(&program, &options(), Duration::ZERO).await.unwrap();
+
+    store.fails.store(true, Ordering::Relaxed);
+    advance(&mut run, 9).await;
+    assert!(run.coordinator.stats().issues().is_empty());
+
+    assert_eq!(advance(&mut run, 20).await, 0);
+    let issues = run.coordinator.stats().issues();
+    let [issue] = &issues[..] else { panic!("{issues:?}") };
+    assert_eq!(issue.code, codes::CHECKPOINT_CLEANUP_FAILED);
+    assert!(issue.cause.ends_with("listing is denied"), "{issue:?}");
+
+    store.fails.store(false, Ordering::Relaxed);
+    assert_eq!(advance(&mut run, 3).await, 0);
+    assert!(run.coordinator.stats().issues().is_empty());
 }
 
 /// Emits a row unless it has had another in the last 10 s.

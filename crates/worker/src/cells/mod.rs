@@ -10,10 +10,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_daemon::{Peers, chain};
-use squall_proto::Failure;
 use squall_proto::internal::cell_response::Outcome;
+use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::store_client::StoreClient;
-use squall_proto::internal::{AccessFileRequest, AccessRequest, CellOperation, CellResult, FileOperation, SlotIssue};
+use squall_proto::internal::{
+    AccessFileRequest, AccessRequest, CellOperation, CellResult, FileOperation, FileResult, SlotIssue,
+};
+use squall_proto::{Failure, MAX_RESPONSE_BYTES, files};
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::{codes, lock};
@@ -127,14 +130,12 @@ impl Cells {
 
     /// Performs an operation on checkpoint files.
     pub(crate) async fn access_file(&self, scope: Scope, operation: FileOperation) -> Outcome {
-        let request = AccessFileRequest {
-            worker: self.worker.to_string(),
-            topology: scope.topology.to_string(),
-            store_id: scope.store_id,
-            operation: Some(operation),
+        let result = match operation.kind {
+            Some(Kind::Delete(deletion)) => self.delete_files(&scope, &deletion.names).await,
+            kind => self.forward_file(&scope, kind).await,
         };
-        let call = |channel, request| async move { StoreClient::new(channel).access_file(request).await };
-        match self.ask_masters(request, FILE_TIMEOUT, call).await {
+
+        match result {
             Ok(result) => Outcome::File(result),
             Err(error @ AccessError::Full(_)) => Outcome::FileError(SlotIssue {
                 code: codes::CHECKPOINT_STORE_FULL.number().into(),
@@ -143,6 +144,30 @@ impl Cells {
             }),
             Err(error) => Outcome::Error(error.to_string()),
         }
+    }
+
+    /// Deletes files in batches, because a program of release 0.4 or earlier sends any number of names at once.
+    async fn delete_files(&self, scope: &Scope, names: &[String]) -> Result<FileResult, AccessError> {
+        let mut result = FileResult::default();
+        for deletion in files::deletions(names) {
+            result = self.forward_file(scope, Some(Kind::Delete(deletion))).await?;
+        }
+        Ok(result)
+    }
+
+    async fn forward_file(&self, scope: &Scope, kind: Option<Kind>) -> Result<FileResult, AccessError> {
+        let request = AccessFileRequest {
+            worker: self.worker.to_string(),
+            topology: scope.topology.to_string(),
+            store_id: scope.store_id,
+            operation: Some(FileOperation { kind }),
+        };
+
+        // A listing comes in one response if the program or the leader has no pages.
+        let call = |channel, request| async move {
+            StoreClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).access_file(request).await
+        };
+        self.ask_masters(request, FILE_TIMEOUT, call).await
     }
 
     /// Deletes the copies of all other scopes.

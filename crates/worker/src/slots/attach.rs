@@ -18,6 +18,9 @@ use tonic::transport::Endpoint;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of the queue to a slot.
 pub(super) const SEND_QUEUE_CAPACITY: usize = 32;
+/// The size limit of a message from a slot. A program of release 0.4 or earlier deletes all its old checkpoint files with
+/// one message, and the default `limits.checkpoints` allows about 20 MiB of names.
+const MAX_MESSAGE_BYTES: usize = 24 << 20;
 
 /// A stream to a process that has completed the handshake.
 pub(super) struct Attached {
@@ -61,7 +64,8 @@ async fn handshake(socket: UnixStream) -> Option<Attached> {
     let hello = DaemonHello { level: slot::LEVEL };
     down.try_send(ToSlot { kind: Some(to_slot::Kind::Hello(hello)) }).ok()?;
     let downward = tokio_stream::wrappers::ReceiverStream::new(downward);
-    let mut up = SlotClient::new(channel).attach(downward).await.ok()?.into_inner();
+    let mut client = SlotClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let mut up = client.attach(downward).await.ok()?.into_inner();
     match up.message().await.ok()??.kind? {
         from_slot::Kind::Hello(hello) => Some(Attached { down, up, hello }),
         from_slot::Kind::Beat(_) | from_slot::Kind::Stats(_) | from_slot::Kind::Cell(_) => None,

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,10 +17,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use squall_proto::internal::file_operation::Kind;
-use squall_proto::internal::{FileResult, PutFile};
+use squall_proto::internal::{FileResult, ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, is_valid_name};
-use squall_types::codes;
+use squall_types::{codes, lock};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -37,9 +38,17 @@ const SPARE_FILES: u64 = 16;
 pub(super) const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
 /// The number of intact files that one step of a scrub reads.
 const SCRUB_FILES: usize = 4;
+/// A file is reported once this many attempts to delete it have failed.
+const REPORTED_ATTEMPTS: u32 = 3;
 
 /// File sizes by topology and name.
 type Index = BTreeMap<TopologyName, BTreeMap<String, u64>>;
+
+/// The failed attempts to delete a file.
+struct Undeleted {
+    attempts: u32,
+    last_error: String,
+}
 
 /// A master's folder of checkpoint files. Cheap to clone.
 #[derive(Clone)]
@@ -54,6 +63,8 @@ struct Folder {
     journal: Journal,
     /// Loaded on first use.
     index: Mutex<Option<Index>>,
+    /// The files that could not be deleted. They stay in the index, so whoever lists them tries again.
+    undeleted: Mutex<BTreeMap<PathBuf, Undeleted>>,
     /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
     writes: AtomicU64,
     /// The earliest time of the next write.
@@ -71,6 +82,7 @@ impl Disk {
             exempt: Mutex::default(),
             journal,
             index: Mutex::default(),
+            undeleted: Mutex::default(),
             writes: AtomicU64::new(0),
             next_write,
         }))
@@ -90,7 +102,7 @@ impl Disk {
         self.blocking(move |folder| match operation {
             Kind::Put(PutFile { name, data }) => folder.put(&topology, name, &data).map(|()| FileResult::default()),
             Kind::Get(name) => Ok(FileResult { data: folder.get(&topology, &name)?, ..FileResult::default() }),
-            Kind::List(_) => Ok(FileResult { names: folder.list(&topology)?, ..FileResult::default() }),
+            Kind::List(request) => folder.list(&topology, &request),
             Kind::Delete(files) => folder.delete(&topology, &files.names).map(|()| FileResult::default()),
         })
         .await
@@ -104,6 +116,13 @@ impl Disk {
     /// Returns `true` if the disk is too full to take files.
     pub(super) fn is_low(&self) -> bool {
         self.0.path.parent().is_some_and(|data_dir| matches!(space_if_low(data_dir), Ok(Some(_))))
+    }
+
+    /// Describes a file whose deletion keeps failing, if there is one.
+    pub(super) fn cleanup_error(&self) -> Option<String> {
+        let undeleted = lock(&self.0.undeleted);
+        let (path, file) = undeleted.iter().find(|(_, file)| file.attempts >= REPORTED_ATTEMPTS)?;
+        Some(format!("{}: {}", path.display(), file.last_error))
     }
 
     /// Returns the names of all files, by topology.
@@ -252,7 +271,7 @@ impl Folder {
     }
 
     fn get(&self, topology: &TopologyName, name: &str) -> io::Result<Option<Bytes>> {
-        if !self.with_index(|index| index.get(topology).is_some_and(|files| files.contains_key(name)))? {
+        if !self.contains(topology, name)? {
             return Ok(None);
         }
         let path = self.of(topology).join(name);
@@ -272,8 +291,12 @@ impl Folder {
         self.delete(topology, &[name.to_owned()]).map(|()| None)
     }
 
-    fn list(&self, topology: &TopologyName) -> io::Result<Vec<String>> {
-        self.with_index(|index| index.get(topology).into_iter().flat_map(BTreeMap::keys).cloned().collect())
+    fn list(&self, topology: &TopologyName, request: &ListFiles) -> io::Result<FileResult> {
+        self.with_index(|index| {
+            let Some(files) = index.get(topology) else { return FileResult::default() };
+            let following = files.range::<str, _>((Bound::Excluded(request.after.as_str()), Bound::Unbounded));
+            request.page(following.map(|(name, _)| name.clone()))
+        })
     }
 
     fn delete(&self, topology: &TopologyName, names: &[String]) -> io::Result<()> {
@@ -281,14 +304,31 @@ impl Folder {
         self.with_index(|_| ())?;
 
         for name in names {
-            match fs::remove_file(self.of(topology).join(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                Ok(()) | Err(_) => {}
+            let path = self.of(topology).join(name);
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != ErrorKind::NotFound
+            {
+                if self.contains(topology, name)? {
+                    self.record_undeleted(path, &error);
+                }
+                return Err(error);
             }
+
+            lock(&self.undeleted).remove(&path);
             self.with_index(|index| index.get_mut(topology).map(|files| files.remove(name)))?;
             self.journal.forget(&format!("{}/{name}", folder_name(topology)));
         }
         Ok(())
+    }
+
+    fn record_undeleted(&self, path: PathBuf, error: &io::Error) {
+        let mut undeleted = lock(&self.undeleted);
+        let attempts = undeleted.get(&path).map_or(1, |file| file.attempts.saturating_add(1));
+        undeleted.insert(path, Undeleted { attempts, last_error: error.to_string() });
+    }
+
+    fn contains(&self, topology: &TopologyName, name: &str) -> io::Result<bool> {
+        self.with_index(|index| index.get(topology).is_some_and(|files| files.contains_key(name)))
     }
 }
 
@@ -343,7 +383,7 @@ fn fault(error: &io::Error) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use squall_proto::internal::{DeleteFiles, ListFiles};
+    use squall_proto::internal::DeleteFiles;
 
     use super::*;
 
@@ -357,7 +397,7 @@ mod tests {
     }
 
     async fn list(disk: &Disk) -> Vec<String> {
-        disk.access(&topology(), Kind::List(ListFiles {})).await.unwrap().names
+        disk.access(&topology(), Kind::List(ListFiles::default())).await.unwrap().names
     }
 
     #[tokio::test]

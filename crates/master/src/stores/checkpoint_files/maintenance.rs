@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use squall_control::registry::RegistryCommand;
+use squall_proto::files::Listing;
+use squall_proto::internal::PutFile;
 use squall_proto::internal::file_operation::Kind;
-use squall_proto::internal::{ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{replicas, retention};
+use super::replicas::{self, Replica};
+use super::retention;
 use crate::api::convert::count;
 use crate::api::fault::Answer;
 use crate::core::Core;
@@ -85,7 +87,9 @@ async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> 
     // A file that is missing from a healthy disk is only on its way there.
     let is_disk_low = !observed.is_empty() && core.checkpoint_files.is_low();
     let missing = observed.values().map(|it| it.missing.len()).filter(|_| is_disk_low || result.is_err());
-    core.shortfalls.record(core.local.id, Shortfall { missing_files: count(missing.sum()), is_disk_low });
+    let cleanup_error = core.checkpoint_files.cleanup_error();
+    core.shortfalls
+        .record(core.local.id, Shortfall { missing_files: count(missing.sum()), is_disk_low, cleanup_error });
 
     delete_unused(core, own).await.and(result)
 }
@@ -140,9 +144,17 @@ async fn listed(core: &Core, topology: &TopologyName) -> BTreeSet<String> {
     let replicas = replicas::replicas(core);
     let mut calls = Vec::new();
     for replica in &replicas {
-        calls.push(replica.access(core, topology, Kind::List(ListFiles {})));
+        calls.push(listed_by(core, topology, replica));
     }
-    join_all(calls).await.into_iter().flatten().flat_map(|result| result.names).collect()
+    join_all(calls).await.into_iter().flatten().flatten().collect()
+}
+
+async fn listed_by(core: &Core, topology: &TopologyName, replica: &Replica) -> Answer<Vec<String>> {
+    let mut listing = Listing::default();
+    while let Some(request) = listing.next_request() {
+        listing.add(replica.access(core, topology, Kind::List(request)).await?);
+    }
+    Ok(listing.into_names())
 }
 
 async fn copy(core: &Core, topology: &TopologyName, names: Vec<String>) -> Answer<()> {

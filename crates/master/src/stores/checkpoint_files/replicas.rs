@@ -1,14 +1,13 @@
 //! Performs an operation on the copies of several masters.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use squall_proto::Failure;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::file_replicas_client::FileReplicasClient;
 use squall_proto::internal::{FileOperation, FileResult, ReplicaRequest};
+use squall_proto::{Failure, MAX_RESPONSE_BYTES};
 use squall_types::cluster::{RaftId, TopologyName};
 use squall_types::{codes, lock};
 use tokio::time::{Instant, timeout};
@@ -51,7 +50,10 @@ impl Replica {
             }
             let operation = Some(FileOperation { kind: Some(operation) });
             let request = ReplicaRequest { topology: topology.to_string(), operation };
-            let response = FileReplicasClient::new(core.peers.channel(&self.address)).access(request).await;
+
+            // A listing comes in one response if the caller or the other master has no pages.
+            let client = FileReplicasClient::new(core.peers.channel(&self.address));
+            let response = client.max_decoding_message_size(MAX_RESPONSE_BYTES).access(request).await;
             response.map(tonic::Response::into_inner).map_err(|status| match Failure::from_status(&status) {
                 Some(failure) => Fault::new(failure.grpc, failure.code, failure.cause, ""),
                 None => unavailable(status.message()),
@@ -69,7 +71,8 @@ pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind
 
     match operation {
         Kind::Get(name) => get(core, topology, &name).await,
-        Kind::Put(_) | Kind::List(_) | Kind::Delete(_) => on_majority(core, topology, &operation).await,
+        Kind::List(ref request) => Ok(request.merge(on_majority(core, topology, &operation).await?)),
+        Kind::Put(_) | Kind::Delete(_) => on_majority(core, topology, &operation).await.map(|_| FileResult::default()),
     }
 }
 
@@ -97,20 +100,23 @@ pub(super) async fn get(core: &Core, topology: &TopologyName, name: &str) -> Ans
     )
 }
 
-/// Sends an operation to all masters, and returns once a majority of the voters has performed it.
-async fn on_majority(core: &Core, topology: &TopologyName, operation: &Kind) -> Answer<FileResult> {
+/// Sends an operation to all masters, and returns their responses once a majority of the voters has performed it.
+async fn on_majority(core: &Core, topology: &TopologyName, operation: &Kind) -> Answer<Vec<FileResult>> {
     let replicas = replicas(core);
     let needed = replicas.iter().filter(|replica| replica.is_voter).count() / 2 + 1;
     let mut calls = FuturesUnordered::new();
     for replica in &replicas {
         calls.push(async move { (replica.is_voter, replica.access(core, topology, operation.clone()).await) });
     }
-    let (mut done, mut names, mut failed) = (0, BTreeSet::new(), unavailable("the cluster has no voters"));
+
+    let mut done = 0;
+    let mut responses = Vec::new();
+    let mut failed = unavailable("the cluster has no voters");
     while done < needed {
         match calls.next().await {
             Some((is_voter, Ok(result))) => {
                 done += usize::from(is_voter);
-                names.extend(result.names);
+                responses.push(result);
             }
             // A full disk is the most useful cause to report.
             Some((_, Err(_))) if failed.code() == codes::CHECKPOINT_STORE_FULL => {}
@@ -124,13 +130,13 @@ async fn on_majority(core: &Core, topology: &TopologyName, operation: &Kind) -> 
     if !matches!(operation, Kind::Put(_)) {
         let rest = async {
             while let Some((_, result)) = calls.next().await {
-                names.extend(result.map(|result| result.names).unwrap_or_default());
+                responses.extend(result.ok());
             }
         };
         // A file that a late master keeps shows up in a later listing, and is deleted then.
         let _ = timeout(GRACE, rest).await;
     }
-    Ok(FileResult { names: names.into_iter().collect(), ..FileResult::default() })
+    Ok(responses)
 }
 
 fn unavailable(cause: &str) -> Fault {
