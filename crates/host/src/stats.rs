@@ -7,7 +7,7 @@ use squall_component::metrics::{
 };
 use squall_proto::v1;
 use squall_runtime::Traffic;
-use squall_types::Spread;
+use squall_types::{Spread, codes};
 
 /// Converts a slot's metrics. The daemon adds the slot's identity.
 pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Traffic) -> v1::SlotStats {
@@ -20,7 +20,7 @@ pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Tra
 /// The size limit of a message with metrics. A larger one would end the slot's stream to its daemon.
 const LARGEST: usize = 1 << 20;
 
-/// Shrinks the metrics to fit in a message, by dropping the user-defined ones, or at worst everything but the time.
+/// Shrinks the metrics to fit in a message, by dropping the user-defined ones, or at worst all of them.
 pub(super) fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     if stats.encoded_len() > LARGEST {
         for component in &mut stats.components {
@@ -29,9 +29,28 @@ pub(super) fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
         }
     }
     if stats.encoded_len() > LARGEST {
-        stats.components.clear();
+        stats.components = stats.components.first().map(stand_in).into_iter().collect();
     }
     stats
+}
+
+/// Returns an entry that says that the metrics were dropped. They include the components' problems, so status would
+/// otherwise be green whatever happens.
+fn stand_in(first: &v1::ComponentStats) -> v1::ComponentStats {
+    let issue = v1::ComponentIssue {
+        health: v1::Health::Amber.into(),
+        code: codes::NO_METRICS.number().into(),
+        cause: format!("the metrics of its slot exceed {} MiB, so the slot's state is unknown", LARGEST >> 20),
+        next_step: "spread the topology over more slots, or split it".to_owned(),
+    };
+
+    v1::ComponentStats {
+        component: first.component.clone(),
+        is_spout: first.is_spout,
+        tasks: first.tasks,
+        issues: vec![issue],
+        ..v1::ComponentStats::default()
+    }
 }
 
 fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v1::ComponentStats {
@@ -137,6 +156,9 @@ mod tests {
         };
         assert_eq!(kept(3, 16 << 10), (3, Some(1)));
         assert_eq!(kept(100, 16 << 10), (100, Some(0)));
-        assert_eq!(kept(20_000, 0), (0, None));
+        assert_eq!(kept(20_000, 0), (1, Some(0)));
+
+        let issues = fitting(stats(20_000, 0)).components.remove(0).issues;
+        assert_eq!(issues[0].health(), v1::Health::Amber);
     }
 }

@@ -6,7 +6,7 @@ use squall_proto::internal::ControlMessage;
 use squall_runtime::transport::Session;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 /// The largest control message. A manifest holds source positions and small state inline.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -20,8 +20,15 @@ pub(super) fn outgoing() -> (mpsc::Sender<Bytes>, BoxStream<'static, ControlMess
 /// Returns a session's receiver, which ends at the first error. `guard` lives as long as it does.
 pub(super) fn incoming(messages: Streaming<ControlMessage>, guard: impl Send + 'static) -> BoxStream<'static, Bytes> {
     let next = |(mut messages, guard): (Streaming<ControlMessage>, _)| async move {
-        let message = messages.message().await.ok()??;
-        Some((message.data, (messages, guard)))
+        match messages.message().await {
+            Ok(message) => Some((message?.data, (messages, guard))),
+            Err(status) if status.code() == Code::OutOfRange => {
+                let limit = MAX_MESSAGE_BYTES >> 20;
+                tracing::error!("a checkpoint's manifest exceeds {limit} MiB; use fewer tasks, or keep less state");
+                None
+            }
+            Err(_) => None,
+        }
     };
     stream::unfold((messages, guard), next).fuse().boxed()
 }
