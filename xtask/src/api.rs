@@ -87,8 +87,6 @@ fn describe(metadata: &Metadata, tree: &Path) -> Result<Linked, Error> {
         Cmd::cargo(&["doc", "--locked", "--no-deps", "--all-features", "--document-private-items", SHARED_FEATURES])
             .args(packages.iter().map(|name| format!("--package={name}")))
             .env("CARGO_TARGET_DIR", &metadata.target_directory)
-            // With the same setting, both trees share their compiled dependencies.
-            .env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true")
             .env("RUSTDOC", metadata.workspace_root.join("xtask/rustdoc-json"))
             .within(tree.to_owned());
     rustdoc.run()?;

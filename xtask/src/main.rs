@@ -11,6 +11,7 @@ mod install;
 mod profile;
 mod python;
 mod release;
+mod release_check;
 mod shell;
 mod sim;
 mod soak;
@@ -51,11 +52,17 @@ enum Task {
     },
     /// Run the quick tests of the workspace, or all tests of one crate.
     Test(testing::Options),
-    /// Run the long tests: chaos, fresh seeds, injected bugs, installation and upgrade.
+    /// Run the long tests: faults on real clusters, fresh seeds, injected bugs and a rolling upgrade.
     Soak {
         /// Run only these steps.
         #[arg(value_name = "STEP")]
         only: Vec<soak::Step>,
+    },
+    /// Run the checks that only a release needs, which take hours.
+    ReleaseCheck {
+        /// Run only these steps.
+        #[arg(value_name = "STEP")]
+        only: Vec<release_check::Step>,
     },
     /// Build a release tarball and a wheel.
     Dist {
@@ -88,6 +95,7 @@ fn main() -> ExitCode {
         Task::Verify { only, skip } => verify::run(&only, &skip),
         Task::Test(options) => testing::run(&options),
         Task::Soak { only } => soak::run(&only),
+        Task::ReleaseCheck { only } => release_check::run(&only),
         Task::Dist { binary } => {
             let packages = binary.map_or_else(dist::build, |binary| dist::package(&binary));
             packages.map(|it| println!("{}\n{}", it.tarball.display(), it.wheel.display()))

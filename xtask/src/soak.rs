@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::steps::Steps;
 use crate::workspace::SHARED_FEATURES;
-use crate::{api, bench, chaos, deploy, install, release, sim, tools, upgrade};
+use crate::{api, bench, chaos, release, sim, tools, upgrade};
 
 /// One part of the soak.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -26,8 +26,8 @@ pub enum Step {
     Scaling,
     /// Kills, quotas and a truncated log of one Kafka broker, and silent faults with three brokers.
     Kafka,
-    /// A million files in a followed folder.
-    Files,
+    /// More of Storm's examples.
+    Storm,
     /// Ten thousand random queries, compared with PostgreSQL.
     Queries,
     /// The queries of TPC-H and TPC-DS, compared with DuckDB.
@@ -36,11 +36,7 @@ pub enum Step {
     Seeds,
     /// Injected bugs, which the simulations must detect.
     Bugs,
-    /// Every way to install Squall, and `cargo package`.
-    Install,
-    /// The images, and the Compose file and the Helm chart in a virtual machine.
-    Containers,
-    /// A rolling upgrade from each release, and a comparison of the public API with that of the latest.
+    /// A rolling upgrade from the latest release, and a comparison of the public API with that release's.
     Upgrade,
 }
 
@@ -51,7 +47,8 @@ fn root_tests(filters: &[&str]) -> Result<(), Error> {
     tests.arg("--no-capture").args(filters).run()
 }
 
-fn soak_tests(package: &str, filter: &str) -> Result<(), Error> {
+/// Runs the soak tests of a package whose names contain `filter`.
+pub fn soak_tests(package: &str, filter: &str) -> Result<(), Error> {
     let tests = tools::soak_nextest()?.args(["--package", package, SHARED_FEATURES, "--test=it"]);
     tests.args(["--no-capture", filter]).run()
 }
@@ -99,8 +96,8 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     if wanted(Step::Kafka) {
         steps.run("kafka", || soak_tests("squall-connectors", "kafka::soak::"));
     }
-    if wanted(Step::Files) {
-        steps.run("files", || soak_tests("squall-connectors", "file::many::soak::"));
+    if wanted(Step::Storm) {
+        steps.run("storm", || cluster_tests("storm::local::soak::"));
     }
     if wanted(Step::Queries) {
         steps.run("queries", || {
@@ -117,23 +114,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     if wanted(Step::Bugs) {
         steps.run("injected bugs", || sim::select(tools::soak_nextest()?).arg("--cargo-profile=sim").run());
     }
-    if wanted(Step::Install) {
-        steps.run("tarball", install::from_tarball);
-        steps.run("wheel", install::from_wheel);
-        steps.run("install --path", install::from_path);
-        steps.run("install --git", install::from_git);
-        steps.run("package", install::package);
-    }
-    if wanted(Step::Containers) {
-        if tools::can_create_hosts()? {
-            steps.run("containers", deploy::containers);
-        } else {
-            steps.skip("containers", tools::NEEDS_ROOT);
-        }
-    }
     if wanted(Step::Upgrade) {
         steps.run("api", || api::run(release::LATEST));
-        steps.run("upgrade", || release::RELEASES.into_iter().try_for_each(upgrade::run));
+        steps.run("upgrade", || upgrade::run(release::LATEST));
     }
     steps.finish()
 }
