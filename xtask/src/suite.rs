@@ -11,8 +11,22 @@ use crate::shell::Cmd;
 use crate::tools;
 use crate::workspace::{Metadata, SHARED_FEATURES};
 
-const RUNTIME_PACKAGES: [&str; 3] = ["squall-component", "squall-runtime", "squall-host"];
+/// The packages that the quick tier neither builds nor tests.
+const SLOW_PACKAGES: [&str; 4] = ["squall-benches", "squall-runner", "squall-sim", "squall-sim-slots"];
+
+/// The packages that have tests of the ONNX runtime.
 const ONNX_PACKAGES: [&str; 2] = ["squall-operators", "squall-pipeline"];
+
+/// The tests to build.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope<'a> {
+    /// The packages that have tests of the quick tier, without the ONNX runtime.
+    Quick,
+    /// All tests.
+    Workspace,
+    /// All tests of one package.
+    Package(&'a str),
+}
 
 /// Test binaries that are built. Running them does not wait for cargo's lock on the target folder.
 pub struct Suite {
@@ -31,18 +45,23 @@ pub struct LeftOut {
 }
 
 impl Suite {
-    /// Builds the tests of `package`, or of the workspace.
-    pub fn build(metadata: &Metadata, package: Option<&str>) -> Result<Self, Error> {
+    /// Builds the tests, and the programs and examples of their packages.
+    pub fn build(metadata: &Metadata, scope: Scope<'_>) -> Result<Self, Error> {
         let nextest = tools::nextest_program()?;
 
         // One run for all builds keeps the cores busy, and gives one report.
         let mut merged = Value::Null;
-        for args in builds(package) {
+        for args in builds(scope) {
             let list = nextest.clone().args(["list", "--locked", "--list-type=binaries-only", SHARED_FEATURES]);
             merge(&mut merged, json(list.args(args))?);
         }
 
-        let binaries = metadata.target_directory.join(format!("{}-binaries.json", package.unwrap_or("workspace")));
+        let name = match scope {
+            Scope::Quick => "quick",
+            Scope::Workspace => "workspace",
+            Scope::Package(name) => name,
+        };
+        let binaries = metadata.target_directory.join(format!("{name}-binaries.json"));
         std::fs::write(&binaries, merged.to_string())
             .map_err(|source| Error::File { path: binaries.clone(), source })?;
         Ok(Self { nextest, binaries })
@@ -67,30 +86,27 @@ impl Suite {
     }
 }
 
-/// Returns the cargo arguments of the builds that hold all tests of `package`, or of the workspace.
+/// Returns the cargo arguments of each build. No two builds have a test binary in common.
 ///
-/// The packages with ONNX support get a build of their own. That runtime would double the size of the `squall` binary,
-/// which every cluster test hashes, copies and starts.
-///
-/// The unit tests of the runtime's crates are built without optimisation, which would take longer than it saves. Each
-/// crate has its own build, so that it links the optimised libraries of the others.
-fn builds(package: Option<&str>) -> Vec<Vec<String>> {
-    let select = |name: &str| format!("--package={name}");
-    let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
-    // Without `--tests`, cargo would also build the library with that setting.
-    let unoptimised = |name: &str| {
-        vec![select(name), "--tests".to_owned(), format!("--config=profile.dev.package.{name}.opt-level=0")]
+/// The ONNX runtime would double the size of the `squall` binary, which every cluster test hashes, copies and starts.
+/// Its packages therefore get a build of their own.
+fn builds(scope: Scope<'_>) -> Vec<Vec<String>> {
+    let workspace_without = |names: &[&str]| {
+        let mut args = vec!["--workspace".to_owned()];
+        args.extend(names.iter().map(|name| format!("--exclude={name}")));
+        args
+    };
+    let with_onnx = |names: &[&str]| {
+        let mut args = vec!["--features=onnx".to_owned()];
+        args.extend(names.iter().map(|name| format!("--package={name}")));
+        args
     };
 
-    match package {
-        Some(name) if RUNTIME_PACKAGES.contains(&name) => vec![unoptimised(name)],
-        Some(name) if ONNX_PACKAGES.contains(&name) => vec![with_onnx(&[name])],
-        Some(name) => vec![vec![select(name)]],
-        None => {
-            let excluded = ONNX_PACKAGES.into_iter().chain(RUNTIME_PACKAGES).map(|name| format!("--exclude={name}"));
-            let others: Vec<_> = ["--workspace".to_owned()].into_iter().chain(excluded).collect();
-            [others, with_onnx(&ONNX_PACKAGES)].into_iter().chain(RUNTIME_PACKAGES.map(unoptimised)).collect()
-        }
+    match scope {
+        Scope::Quick => vec![workspace_without(&SLOW_PACKAGES)],
+        Scope::Workspace => vec![workspace_without(&ONNX_PACKAGES), with_onnx(&ONNX_PACKAGES)],
+        Scope::Package(name) if ONNX_PACKAGES.contains(&name) => vec![with_onnx(&[name])],
+        Scope::Package(name) => vec![vec![format!("--package={name}")]],
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
-use crate::suite::{LeftOut, Suite};
+use crate::suite::{LeftOut, Scope, Suite};
 use crate::workspace::{Metadata, SHARED_FEATURES};
 use crate::{tools, ui};
 
@@ -90,6 +90,11 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let selection = package.map_or_else(|| "--workspace".to_owned(), |package| format!("--package={}", package.name));
     let tier = options.tier();
     let profile = tier.nextest_profile();
+    let scope = match package {
+        Some(package) => Scope::Package(&package.name),
+        None if tier == Tier::Quick => Scope::Quick,
+        None => Scope::Workspace,
+    };
 
     let mut steps = Steps::default();
     let mut ignored = None;
@@ -112,7 +117,9 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let mut left_out = None;
     let mut browser_tests = None;
     steps.run("build", || {
-        if includes(PROCESS_TESTS) || includes(CLI) || browser {
+        // The quick tier's one build includes the programs that its tests run.
+        let builds_programs = matches!(scope, Scope::Quick) && options.extra.is_empty();
+        if !builds_programs && (includes(PROCESS_TESTS) || includes(CLI) || browser) {
             build_programs()?;
         } else if examples {
             Cmd::cargo(&["build", "--locked", "--examples", "--package", SDK, SHARED_FEATURES]).run()?;
@@ -122,7 +129,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
         }
 
         if options.extra.is_empty() {
-            let suite = Suite::build(&metadata, package.map(|package| package.name.as_str()))?;
+            let suite = Suite::build(&metadata, scope)?;
             left_out = (tier == Tier::Quick).then(|| suite.left_out(QUICK_TESTS)).transpose()?;
             tests = Some(suite.run(profile));
         } else {
@@ -164,7 +171,9 @@ fn print_left_out(left_out: &LeftOut) {
     for (package, count) in &left_out.by_package {
         println!("  {count:4} in {package}");
     }
-    println!("  and the doctests, examples and browser tests");
+    println!(
+        "  and the simulations, the tests of ONNX and of the benchmarks, the doctests, examples and browser tests"
+    );
     println!(
         "Run them with `cargo xtask test --tier rest`, and {} soak tests with `cargo xtask soak`.",
         left_out.soaks
