@@ -28,6 +28,9 @@ use squall::{
 /// The size of the range of message numbers that one incarnation of a spout uses.
 const LIFE: i64 = 1_000_000_000;
 
+/// The interval at which a spout emits. A slot's CPU time follows the number of batches, and hardly that of rows.
+const BATCH_INTERVAL: Duration = Duration::from_millis(40);
+
 /// The `dir` setting. It is global because serialisation has no context to read it from.
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 
@@ -101,7 +104,7 @@ impl Spout for Numbers {
             };
             out.emit_with(number, (number,));
         }
-        Ok(Next::WaitFor(Duration::from_millis(10)))
+        Ok(Next::WaitFor(BATCH_INTERVAL))
     }
 
     fn ack(&mut self, number: i64) {

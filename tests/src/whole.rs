@@ -206,6 +206,11 @@ impl Whole {
         self.verb(line).output().expect("squall can be run")
     }
 
+    /// Runs a CLI command against the cluster, and returns its standard output, also if it fails.
+    pub fn text(&self, line: &[&str]) -> String {
+        String::from_utf8_lossy(&self.squall(line).stdout).into_owned()
+    }
+
     /// Returns a CLI command for the cluster, with JSON output.
     pub fn verb(&self, line: &[&str]) -> Command {
         let masters: Vec<_> =
@@ -267,7 +272,7 @@ impl Whole {
 
     /// Returns the latest event of the migration in progress, if there is one.
     pub fn moving(&self) -> Option<String> {
-        moving(&String::from_utf8_lossy(&self.squall(&["events"]).stdout)).map(str::to_owned)
+        moving(&self.text(&["events"])).map(str::to_owned)
     }
 
     /// Returns the processes of a topology, as the masters know them.

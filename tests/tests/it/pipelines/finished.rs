@@ -41,7 +41,7 @@ input = "ids"
 #[test]
 fn a_finished_topology_frees_its_slots_and_keeps_its_results() {
     let cluster = Whole::start(1, 1);
-    let text = |line: &[&str]| String::from_utf8_lossy(&cluster.squall(line).stdout).into_owned();
+    let text = |line: &[&str]| cluster.text(line);
     let submit = |name: &str, body: &str| {
         let file = cluster.folder().join(format!("{name}.toml"));
         fs::write(&file, format!("name = '{name}'\n{body}")).unwrap();
@@ -86,7 +86,7 @@ fn a_finished_topology_without_checkpoints_resumes_after_its_last_row() {
 
         wait_for("the last row and the end of the slot", || {
             let has_ended = cluster.processes_on("worker-1").is_empty();
-            let logs = String::from_utf8_lossy(&cluster.squall(&["logs", "copy"]).stdout).replace('\\', "");
+            let logs = cluster.text(&["logs", "copy"]).replace('\\', "");
             if has_ended && logs.contains(last_row) { Ok(logs) } else { Err(logs) }
         })
     };

@@ -1,17 +1,16 @@
 //! Output resumes while a fault of one machine lasts.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::time::Instant;
 
 use squall_test_servers::{Postgres, wait_for};
-use squall_tests::whole::{Signal, SlotProcess, Whole};
+use squall_tests::whole::{Signal, Whole};
 
 use super::bridge::Forwarder;
 use super::cdc::pgbench;
 use super::isolation::await_replaced;
+use super::site::Site;
 
 const FILE: &str = r#"
 name = "sales"
@@ -19,80 +18,52 @@ parallelism = 3
 state = { memory = "4MiB" }
 spout.rows = { type = "file", path = "INPUT", follow = true, shared = true, fields = { id = "int", note = "text" } }
 bolt.counts = { sql = "SELECT id, note, count(*) AS n FROM rows GROUP BY id, note" }
-sink.totals = { type = "postgres", input = "counts", url = "URL", table = "totals", key = ["id", "note"] }
+sink.totals = { type = "postgres", input = "counts", url = POSTGRES, table = "totals", key = ["id", "note"] }
 "#;
 
 /// The rows that are written at a time. Their state exceeds the memory, so each worker needs its disk.
 const WAVE: u32 = 30_000;
 
-/// A pipeline on three workers, each of which has a host and a disk of its own.
-struct Site {
-    cluster: Whole,
-    /// The server's end of the bridge, and then that of each worker.
-    forwarders: Vec<Forwarder>,
-    postgres: Postgres,
-    sent: u32,
+/// Starts the pipeline on three workers, each of which has a host and a disk of its own, and sends the first wave.
+///
+/// The forwarders are the server's end of the bridge, and then that of each worker.
+async fn start() -> (Site, [Forwarder; 4]) {
+    let hosts: [&[&str]; 4] = [&["worker"], &["worker"], &["worker"], &["master"]];
+    let site = Site::new(Whole::on_hosts(&hosts, &[("worker-3", 400)]));
+    site.postgres.psql("CREATE TABLE totals (id bigint, note text, n bigint, PRIMARY KEY (id, note))");
+
+    let forward = |host| Forwarder::start(&site.cluster, host, &site.postgres.address());
+    let forwarders = [None, Some(1), Some(2), Some(3)].map(forward);
+    wait_for("three workers", || {
+        let workers = site.cluster.json(&["workers"])?;
+        if workers["workers"][2]["state"] == "alive" { Ok(()) } else { Err(workers.to_string()) }
+    });
+
+    let input = site.cluster.folder().join("in.jsonl");
+    fs::write(&input, "").unwrap();
+    site.submit("sales", &FILE.replace("INPUT", input.to_str().unwrap()), &[]);
+    site.await_three_workers("sales").await;
+    send_wave(&site, 0);
+    (site, forwarders)
 }
 
-impl Site {
-    async fn start() -> Self {
-        let postgres = Postgres::start();
-        postgres.psql("CREATE TABLE totals (id bigint, note text, n bigint, PRIMARY KEY (id, note))");
+/// Writes new rows, and waits until the table has each row so far exactly once.
+fn send_wave(site: &Site, wave: u32) {
+    let end = (wave + 1) * WAVE;
+    let lines: String = (wave * WAVE..end).map(|id| format!("{{\"id\":{id},\"note\":\"{id:0200}\"}}\n")).collect();
+    let mut input = File::options().append(true).open(site.cluster.folder().join("in.jsonl")).unwrap();
+    input.write_all(lines.as_bytes()).unwrap();
 
-        let hosts: [&[&str]; 4] = [&["worker"], &["worker"], &["worker"], &["master"]];
-        let cluster = Whole::on_hosts(&hosts, &[("worker-3", 400)]);
-        let forward = |host| Forwarder::start(&cluster, host, &postgres.address());
-        let forwarders = [None, Some(1), Some(2), Some(3)].map(forward).into();
-        wait_for("three workers", || {
-            let workers = cluster.json(&["workers"])?;
-            if workers["workers"][2]["state"] == "alive" { Ok(()) } else { Err(workers.to_string()) }
-        });
+    site.await_result("SELECT count(*), max(n) FROM totals", &format!("{end}|1"));
+}
 
-        let input = cluster.folder().join("in.jsonl");
-        let file = cluster.folder().join("sales.toml");
-        fs::write(&input, "").unwrap();
-        fs::write(&file, FILE.replace("INPUT", input.to_str().unwrap()).replace("URL", &postgres.url())).unwrap();
-        cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+#[track_caller]
+fn assert_avoids(site: &Site, worker: &str, cause: &str) {
+    assert!(site.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != worker));
 
-        let mut site = Self { cluster, forwarders, postgres, sent: 0 };
-        site.await_all_workers().await;
-        site.send_wave("no fault");
-        site
-    }
-
-    async fn await_all_workers(&self) {
-        let is_spread = |slots: &BTreeSet<_>| {
-            let running = slots.iter().filter(|slot: &&SlotProcess| slot.state == "running");
-            running.map(|slot| &slot.worker).collect::<BTreeSet<_>>().len() == 3
-        };
-        self.cluster.slots_that("slots on three workers", "sales", is_spread).await;
-    }
-
-    /// Writes new rows, and waits until the table has each row so far exactly once.
-    fn send_wave(&mut self, fault: &str) {
-        let line = |id| format!("{{\"id\":{id},\"note\":\"{id:0200}\"}}\n");
-        let lines: String = (self.sent..self.sent + WAVE).map(line).collect();
-        let mut input = File::options().append(true).open(self.cluster.folder().join("in.jsonl")).unwrap();
-        input.write_all(lines.as_bytes()).unwrap();
-        self.sent += WAVE;
-
-        let began = Instant::now();
-        let expected = format!("{}|1", self.sent);
-        wait_for(&format!("output with {fault}"), || match self.postgres.psql("SELECT count(*), max(n) FROM totals") {
-            found if found == expected => Ok(()),
-            found => Err(format!("{found}\n{}", pgbench::status(&self.cluster))),
-        });
-        println!("{fault}: all rows were written after {:.1?}", began.elapsed());
-    }
-
-    #[track_caller]
-    fn assert_avoids(&self, worker: &str, cause: &str) {
-        assert!(self.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != worker));
-
-        let status = self.cluster.json(&["status"]).unwrap();
-        let is_reported = |issue: String| [worker, "made no progress", cause].iter().all(|part| issue.contains(part));
-        assert!(status["concerns"].as_array().unwrap().iter().map(ToString::to_string).any(is_reported), "{status}");
-    }
+    let status = site.cluster.json(&["status"]).unwrap();
+    let is_reported = |issue: String| [worker, "made no progress", cause].iter().all(|part| issue.contains(part));
+    assert!(status["concerns"].as_array().unwrap().iter().map(ToString::to_string).any(is_reported), "{status}");
 }
 
 fn fill(folder: &Path) {
@@ -103,28 +74,28 @@ fn fill(folder: &Path) {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn work_leaves_a_worker_that_reaches_no_other() {
-    let mut site = Site::start().await;
+    let (site, _forwarders) = start().await;
     site.cluster.hosts().part(&[1], &[2, 3]);
-    site.send_wave("a broken link");
-    site.assert_avoids("worker-1", "cannot reach");
+    send_wave(&site, 1);
+    assert_avoids(&site, "worker-1", "cannot reach");
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn work_leaves_a_worker_that_cannot_reach_the_database() {
-    let mut site = Site::start().await;
-    site.forwarders[2].signal(Signal::STOP);
-    site.send_wave("a silent database");
-    site.assert_avoids("worker-2", "PostgreSQL");
+    let (site, forwarders) = start().await;
+    forwarders[2].signal(Signal::STOP);
+    send_wave(&site, 1);
+    assert_avoids(&site, "worker-2", "PostgreSQL");
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn work_leaves_a_worker_whose_disk_is_full() {
-    let mut site = Site::start().await;
+    let (site, _forwarders) = start().await;
     fill(&site.cluster.disk_of("worker-3"));
-    site.send_wave("a full disk");
-    site.assert_avoids("worker-3", "is full");
+    send_wave(&site, 1);
+    assert_avoids(&site, "worker-3", "is full");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use squall_test_servers::wait_for;
 use squall_tests::whole::Whole;
 
 const PIPELINE: &str = r#"
-name = "quiet"
+name = "NAME"
 
 [checkpoints]
 interval = "100ms"
@@ -34,10 +34,10 @@ roll_interval = "4s"
 "#;
 
 /// Waits until the list of checkpoints has not changed for 20 intervals.
-fn await_idle(cluster: &Whole) {
+fn await_idle(cluster: &Whole, name: &str) {
     let mut last = (serde_json::Value::Null, Instant::now());
     wait_for("checkpoints to pause", || {
-        let listed = cluster.json(&["checkpoints", "quiet"])?["checkpoints"].clone();
+        let listed = cluster.json(&["checkpoints", name])?["checkpoints"].clone();
         if listed != last.0 {
             last = (listed, Instant::now());
         }
@@ -55,41 +55,41 @@ fn await_rows(folder: &Path, expected: usize) {
     });
 }
 
-fn pauses_and_resumes_checkpoints(workers: usize) {
-    let cluster = Whole::start(1, workers);
-    let folder = cluster.folder().to_str().unwrap();
+fn pauses_and_resumes_checkpoints(cluster: &Whole, name: &str, slots: usize) {
+    let path = cluster.folder().join(name);
+    fs::create_dir(&path).unwrap();
+    let folder = path.to_str().unwrap();
     let mut input = File::create(format!("{folder}/in.jsonl")).unwrap();
     let file = format!("{folder}/quiet.toml");
-    fs::write(&file, PIPELINE.replace("FOLDER", folder)).unwrap();
-    cluster.json(&["submit", &file, "--wait"]).unwrap();
-    assert_eq!(cluster.slots("quiet").unwrap().len(), workers);
+    fs::write(&file, PIPELINE.replace("NAME", name).replace("FOLDER", folder)).unwrap();
+    cluster.json(&["submit", &file, "--max-slots", &slots.to_string(), "--wait"]).unwrap();
+    assert_eq!(cluster.slots(name).unwrap().len(), slots);
 
     for id in 1..=2 {
         input.write_all(format!("{{\"id\":1}}\n{{\"id\":{id}}}\n").as_bytes()).unwrap();
-        await_rows(cluster.folder(), id);
-        await_idle(&cluster);
+        await_rows(&path, id);
+        await_idle(cluster, name);
     }
     wait_for("a green status", || {
         let status = cluster.json(&["status"])?;
         if status["health"] == "green" { Ok(()) } else { Err(status.to_string()) }
     });
 
-    cluster.json(&["savepoint", "quiet", "--to", &format!("{folder}/active")]).unwrap();
-    cluster.json(&["deactivate", "quiet", "--wait"]).unwrap();
-    cluster.json(&["savepoint", "quiet", "--to", &format!("{folder}/inactive")]).unwrap();
-    cluster.json(&["activate", "quiet", "--wait"]).unwrap();
+    cluster.json(&["savepoint", name, "--to", &format!("{folder}/active")]).unwrap();
+    cluster.json(&["deactivate", name, "--wait"]).unwrap();
+    cluster.json(&["savepoint", name, "--to", &format!("{folder}/inactive")]).unwrap();
+    cluster.json(&["activate", name, "--wait"]).unwrap();
 
-    await_idle(&cluster);
-    cluster.json(&["kill", "quiet", "--wait"]).unwrap();
-    await_rows(cluster.folder(), 2);
+    await_idle(cluster, name);
+    cluster.json(&["kill", name, "--wait"]).unwrap();
+    await_rows(&path, 2);
 }
 
 #[test]
-fn an_idle_pipeline_in_one_slot_skips_checkpoints() {
-    pauses_and_resumes_checkpoints(1);
-}
-
-#[test]
-fn an_idle_pipeline_in_two_slots_skips_checkpoints() {
-    pauses_and_resumes_checkpoints(2);
+fn an_idle_pipeline_skips_checkpoints_in_one_slot_or_two() {
+    let cluster = Whole::start(1, 2);
+    std::thread::scope(|scope| {
+        scope.spawn(|| pauses_and_resumes_checkpoints(&cluster, "one", 1));
+        scope.spawn(|| pauses_and_resumes_checkpoints(&cluster, "two", 2));
+    });
 }

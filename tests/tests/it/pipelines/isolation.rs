@@ -228,7 +228,7 @@ async fn labels_that_a_pooler_keeps_block_no_later_owner() {
     step(&["undrain", &worker]);
     step(&["submit", &file("slots = 2"), "--update", "--keep-old", "10m"]);
     wait_for("the switch", || {
-        let events = String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned();
+        let events = cluster.text(&["events"]);
         if events.contains("upgrade-switched") { Ok(()) } else { Err(events) }
     });
     step(&["status"]);

@@ -2,6 +2,7 @@
 
 mod bridge;
 mod cdc;
+mod cleanup;
 mod edits;
 mod finished;
 mod healing;
@@ -15,28 +16,22 @@ mod python;
 mod recipes;
 mod released;
 mod sensors;
+mod site;
 mod soak;
 mod upserts;
 
-use std::collections::BTreeSet;
-use std::fs;
-
-use squall_test_servers::{Kafka, Postgres, wait_for};
-use squall_tests::whole::{SlotProcess, Whole, kill};
+use squall_tests::whole::{Whole, kill};
 
 use self::proof::Proof;
+use self::site::Site;
 
 const WINDOWS: &str = r#"
 name = "windows"
 parallelism = 3
 
-[params]
-brokers = ""
-secret = ""
-
 [spout.readings]
 type = "kafka"
-brokers = "${brokers}"
+brokers = BROKERS
 topic = "readings"
 fields = { device = "text", temp = "float", at = "timestamp" }
 event_time = { field = "at", max_delay = "1s", idle_after = "2s" }
@@ -51,7 +46,7 @@ GROUP BY device, window_start
 [sink.history]
 type = "postgres"
 input = "per_minute"
-url = { file = "${secret}" }
+url = POSTGRES
 table = "temperatures"
 key = ["device", "window_start"]
 "#;
@@ -61,13 +56,9 @@ const STATELESS: &str = r#"
 name = "stateless"
 parallelism = 3
 
-[params]
-brokers = ""
-secret = ""
-
 [spout.events]
 type = "kafka"
-brokers = "${brokers}"
+brokers = BROKERS
 topic = "events"
 group = "stateless"
 fields = { id = "int" }
@@ -79,80 +70,35 @@ sql = "SELECT id, id * 2 AS twice FROM events"
 [sink.archive]
 type = "postgres"
 input = "doubled"
-url = { file = "${secret}" }
+url = POSTGRES
 table = "archive"
 "#;
 
 /// The records that are sent before each failure.
 const WAVE: u32 = 10_000;
 
-struct Site {
-    // Declared first, so that the slots stop before their servers.
-    cluster: Whole,
-    kafka: Kafka,
-    postgres: Postgres,
+fn send_wave(site: &Site, wave: u32) {
+    let lines: String = (wave * WAVE..(wave + 1) * WAVE).map(|id| format!("{id}={{\"id\":{id}}}\n")).collect();
+    site.produce("events", &lines);
 }
 
-impl Site {
-    /// Submits a topology, and waits until it runs on all three workers.
-    async fn submit(&self, name: &str, text: &str) -> Vec<SlotProcess> {
-        let (file, secret) = (self.cluster.folder().join(format!("{name}.toml")), self.cluster.folder().join("url"));
-        fs::write(&file, text).unwrap();
-        fs::write(&secret, self.postgres.url()).unwrap();
-        let (brokers, secret) = (format!("brokers={}", self.kafka.brokers()), format!("secret={}", secret.display()));
-        self.cluster.json(&["submit", file.to_str().unwrap(), "--param", &brokers, "--param", &secret]).unwrap();
-        let on_three_workers = |slots: &BTreeSet<SlotProcess>| {
-            let workers: BTreeSet<_> = slots.iter().map(|slot| &slot.worker).collect();
-            workers.len() == 3 && slots.iter().all(|slot| slot.state == "running")
-        };
-        self.cluster.slots_that("slots on three workers", name, on_three_workers).await.into_iter().collect()
-    }
+fn await_start_of_wave(site: &Site, wave: u32) {
+    site.await_result(&format!("SELECT count(*) > 0 FROM archive WHERE id >= {}", wave * WAVE), "t");
+}
 
-    /// Sends `KEY=VALUE` lines with `kcat`.
-    fn produce(&self, topic: &str, lines: &str) {
-        self.kafka.kcat(&["-P", "-t", topic, "-K", "=", "-X", "enable.idempotence=true"], lines);
-    }
-
-    fn send_wave(&self, wave: u32) {
-        let lines: String = (wave * WAVE..(wave + 1) * WAVE).map(|id| format!("{id}={{\"id\":{id}}}\n")).collect();
-        self.produce("events", &lines);
-    }
-
-    #[track_caller]
-    fn wait_for_result(&self, query: &str, expected: &str) {
-        wait_for(&format!("`{query}` to return\n{expected}\n"), || match self.postgres.psql(query) {
-            found if found == expected => Ok(()),
-            found => Err(format!("it returns\n{found}\n{}", self.status())),
-        });
-    }
-
-    fn wait_for_start_of_wave(&self, wave: u32) {
-        self.wait_for_result(&format!("SELECT count(*) > 0 FROM archive WHERE id >= {}", wave * WAVE), "t");
-    }
-
-    fn wait_for_waves(&self, waves: u32) {
-        let query = "SELECT count(DISTINCT id), min(id), max(id), bool_and(twice = 2 * id) FROM archive";
-        self.wait_for_result(query, &format!("{}|0|{}|t", waves * WAVE, waves * WAVE - 1));
-    }
-
-    fn status(&self) -> String {
-        String::from_utf8_lossy(&self.cluster.squall(&["status"]).stdout).into_owned()
-    }
-
-    #[track_caller]
-    fn wait_for_status(&self, condition: &str, test: impl Fn(&str) -> bool) {
-        wait_for(condition, || Some(self.status()).filter(|status| !test(status)).map_or(Ok(()), Err));
-    }
+fn await_waves(site: &Site, waves: u32) {
+    let query = "SELECT count(DISTINCT id), min(id), max(id), bool_and(twice = 2 * id) FROM archive";
+    site.await_result(query, &format!("{}|0|{}|t", waves * WAVE, waves * WAVE - 1));
 }
 
 /// The cases share the servers and the cluster, because starting them takes longer than the cases.
 #[tokio::test]
 async fn kafka_to_postgres() {
-    let mut site = Site { kafka: Kafka::start(), postgres: Postgres::start(), cluster: Whole::start(1, 3) };
-    recipes::kafka_to_chart(&site.kafka);
+    let mut site = Site::new(Whole::start(1, 3));
+    recipes::kafka_to_chart(site.kafka());
     recipes::latest_value(&site.postgres);
-    upserts::a_topic_follows_an_updating_result(&site.kafka);
-    cdc::parts::a_snapshot_reaches_kafka_once_in_parts(&site.postgres, &site.kafka);
+    upserts::a_topic_follows_an_updating_result(site.kafka());
+    cdc::parts::a_snapshot_reaches_kafka_once_in_parts(&site.postgres, site.kafka());
     windows_match_a_batch_query(&site).await;
     output_is_exactly_once_through_kills_and_an_update(&site).await;
     money::balances_always_add_up_to_zero(&site).await;
@@ -162,7 +108,7 @@ async fn kafka_to_postgres() {
 }
 
 async fn windows_match_a_batch_query(site: &Site) {
-    site.kafka.create_topic("readings", 3);
+    site.kafka().create_topic("readings", 3);
     site.postgres.psql(
         "CREATE TABLE readings AS
          SELECT 'device-' || n % 7 AS device, (n * 37 % 101)::float8 AS temp,
@@ -170,10 +116,13 @@ async fn windows_match_a_batch_query(site: &Site) {
          FROM generate_series(0, 2999) n",
     );
     site.produce("readings", &site.postgres.psql("SELECT device || '=' || to_json(r) FROM readings r ORDER BY at"));
-    site.submit("windows", WINDOWS).await;
+    site.submit("windows", WINDOWS, &[]);
+    site.await_three_workers("windows").await;
 
     // The table does not exist yet. Creating it is enough for the sink to start.
-    site.wait_for_status("the missing table", |status| status.contains("history") && status.contains("CREATE TABLE"));
+    site.await_output("status", "the missing table", |status| {
+        status.contains("history") && status.contains("CREATE TABLE")
+    });
     site.postgres.psql(
         "CREATE TABLE temperatures (device text, window_start timestamptz, n bigint, temp float8,
                                     PRIMARY KEY (device, window_start))",
@@ -185,14 +134,14 @@ async fn windows_match_a_batch_query(site: &Site) {
     );
     assert_eq!(expected.lines().count(), 7 * 5);
     let stored = "SELECT device, window_start, n, round(temp::numeric, 6) FROM temperatures ORDER BY 1, 2";
-    site.wait_for_result(stored, &expected);
-    site.wait_for_status("recovery", |status| !status.contains("CREATE TABLE"));
+    site.await_result(stored, &expected);
+    site.await_output("status", "recovery", |status| !status.contains("CREATE TABLE"));
     site.cluster.json(&["kill", "windows"]).unwrap();
 }
 
 async fn output_is_exactly_once_through_kills_and_an_update(site: &Site) {
     let cluster = &site.cluster;
-    let mut proof = Proof::start(cluster, &site.kafka, &site.postgres);
+    let mut proof = Proof::start(cluster, site.kafka(), &site.postgres);
     // One of the three slots is the coordinator's.
     for number in 0..3 {
         proof.send_wave(cluster);
@@ -208,42 +157,40 @@ async fn output_is_exactly_once_through_kills_and_an_update(site: &Site) {
     assert_eq!(levels, ["exactly once"; 5]);
     cluster.json(&["submit", &edited, "--update"]).unwrap();
     proof.send_wave(cluster);
-    wait_for("the update", || {
-        let events = String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned();
-        if events.contains("upgrade-switched") { Ok(()) } else { Err(events) }
-    });
+    site.await_output("events", "the update", |events| events.contains("upgrade-switched"));
     proof.send_wave(cluster);
     proof.verify(cluster);
     cluster.json(&["kill", proof::NAME]).unwrap();
 }
 
 async fn no_record_is_lost_with_a_slot_or_a_worker(site: &Site) {
-    site.kafka.create_topic("events", 3);
+    site.kafka().create_topic("events", 3);
     site.postgres.psql("CREATE TABLE archive (id bigint, twice bigint)");
-    let slots = site.submit("stateless", STATELESS).await;
+    site.submit("stateless", STATELESS, &[]);
+    let slots = site.await_three_workers("stateless").await;
 
-    site.send_wave(0);
-    site.wait_for_start_of_wave(0);
+    send_wave(site, 0);
+    await_start_of_wave(site, 0);
     kill(slots[0].pid);
-    site.wait_for_waves(1);
+    await_waves(site, 1);
 
     let slots: Vec<_> = site.cluster.running("stateless").await.into_iter().collect();
-    site.send_wave(1);
-    site.wait_for_start_of_wave(1);
+    send_wave(site, 1);
+    await_start_of_wave(site, 1);
     site.cluster.kill_node(&slots[1].worker, &slots);
-    site.wait_for_waves(2);
+    await_waves(site, 2);
 }
 
 fn status_names_a_dead_server(site: &mut Site) {
     let database = format!("PostgreSQL at {}", site.postgres.address());
     site.postgres.kill();
-    site.send_wave(2);
-    site.wait_for_status("the dead database", |status| status.contains("archive") && status.contains(&database));
+    send_wave(site, 2);
+    site.await_output("status", "the dead database", |status| status.contains("archive") && status.contains(&database));
     site.postgres.restart();
-    site.wait_for_waves(3);
-    site.wait_for_status("recovery", |status| !status.contains(&database));
+    await_waves(site, 3);
+    site.await_output("status", "recovery", |status| !status.contains(&database));
 
-    let broker = format!("Kafka at {}", site.kafka.brokers());
-    site.kafka.kill();
-    site.wait_for_status("the dead broker", |status| status.contains("events") && status.contains(&broker));
+    let broker = format!("Kafka at {}", site.kafka().brokers());
+    site.kill_kafka();
+    site.await_output("status", "the dead broker", |status| status.contains("events") && status.contains(&broker));
 }

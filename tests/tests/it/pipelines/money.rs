@@ -5,18 +5,17 @@ use std::fmt::Write as _;
 use squall_test_servers::wait_for;
 use squall_tests::whole::kill;
 
-use super::Site;
+use super::site::Site;
 
 /// Each transfer is two rows, which reach different tasks. An account without money has no row, so rows are also deleted.
 const FILE: &str = r#"
 name = "money"
 parallelism = 3
-params = { brokers = "", secret = "" }
 checkpoints.interval = "200ms"
 
 [spout.transfers]
 type = "kafka"
-brokers = "${brokers}"
+brokers = BROKERS
 topic = "transfers"
 fields = { payer = "int", payee = "int", cents = "int" }
 rate = 1000
@@ -30,7 +29,7 @@ SELECT * FROM (SELECT account, sum(cents) AS cents FROM entries GROUP BY account
 [sink.database]
 type = "postgres"
 input = "balances"
-url = { file = "${secret}" }
+url = POSTGRES
 table = "balances"
 key = ["account"]
 parallelism = 1
@@ -40,9 +39,10 @@ const ACCOUNTS: usize = 50;
 const TRANSFERS: usize = 1_500;
 
 pub async fn balances_always_add_up_to_zero(site: &Site) {
-    site.kafka.create_topic("transfers", 3);
+    site.kafka().create_topic("transfers", 3);
     site.postgres.psql("CREATE TABLE balances (account bigint PRIMARY KEY, cents bigint)");
-    site.submit("money", FILE).await;
+    site.submit("money", FILE, &[]);
+    site.await_three_workers("money").await;
     // Each call is one read of the table.
     let read = || {
         let rows = site.postgres.psql("SELECT account, cents FROM balances ORDER BY account");

@@ -186,7 +186,7 @@ impl<'a> Status<'a> {
 
 impl std::fmt::Display for Status<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let output = |line: &[&str]| String::from_utf8_lossy(&self.cluster.squall(line).stdout).into_owned();
+        let output = |line: &[&str]| self.cluster.text(line);
         let logs = output(&["logs", self.topology]);
         let last: Vec<_> = logs.lines().rev().take(60).collect();
         let events = output(&["events", "--tail", "30", "-o", "table"]);

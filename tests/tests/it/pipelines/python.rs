@@ -123,7 +123,7 @@ fn output_is_exact_although_python_processes_and_slots_are_killed() {
 
     let output = || fs::read_to_string(cluster.folder().join("out.jsonl")).unwrap_or_default();
     let reach = |rows: usize| {
-        let status = || String::from_utf8_lossy(&cluster.squall(&["why", "sums"]).stdout).into_owned();
+        let status = || cluster.text(&["why", "sums"]);
         wait_for("output", || if output().lines().count() >= rows { Ok(()) } else { Err(status()) });
     };
     let waves = 4;

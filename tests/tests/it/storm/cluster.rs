@@ -10,10 +10,7 @@ use rustix::process::Signal;
 use squall_test_servers::{Kafka, Storm, wait_for};
 use squall_tests::whole::{SlotProcess, Whole, signal};
 
-use super::support::{Project, await_exit, files_in, jvms_of};
-
-/// Keeps many short-lived JVMs from spending their time on compiling.
-const QUICK_JVM: &str = "topology.worker.childopts=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC";
+use super::support::{Project, await_exit, files_in, jvms_of, quick_workers};
 
 /// Waits until a command prints all of `expected`.
 fn await_output(cluster: &Whole, line: &[&str], expected: &[&str]) {
@@ -35,7 +32,7 @@ fn the_output_equals_that_of_storms_local_cluster() {
     let expected = project.lines();
     assert!(expected.len() > 700, "{expected:?}");
 
-    let main = ["test.jar", "Conformance", &project.out(), "-c", QUICK_JVM];
+    let main = ["test.jar", "Conformance", &project.out(), "-c", &quick_workers()];
     project.succeed(&mut project.local(&main));
     assert_eq!(project.lines(), expected);
 
@@ -44,18 +41,24 @@ fn the_output_equals_that_of_storms_local_cluster() {
     assert_eq!(project.lines(), expected);
 }
 
+/// The cases share a cluster, which then has the binary and Storm's jars.
 #[test]
-fn status_and_logs_show_errors_hung_calls_and_crashes() {
-    let project = Project::new();
+fn updates_fail_no_tuple_and_faults_are_shown() {
     let cluster = Whole::start(1, 1);
-    let main = ["-c", &format!("out={}", project.out()), "test.jar", "Faults"];
+    an_update_and_a_kill_fail_no_tuple(&cluster);
+    status_and_logs_show_errors_hung_calls_and_crashes(&cluster);
+}
+
+fn status_and_logs_show_errors_hung_calls_and_crashes(cluster: &Whole) {
+    let project = Project::new();
+    let main = ["-c", &format!("out={}", project.out()), "-c", &quick_workers(), "test.jar", "Faults"];
 
     project.succeed(cluster.verb(&["jar"]).args(main).arg("throw"));
-    await_output(&cluster, &["status"], &["no such customer at Faults.misbehave(Faults.java:"]);
-    await_output(&cluster, &["logs", "faults"], &["at squall.storm.BoltTask.execute"]);
+    await_output(cluster, &["status"], &["no such customer at Faults.misbehave(Faults.java:"]);
+    await_output(cluster, &["logs", "faults"], &["at squall.storm.BoltTask.execute"]);
 
     project.succeed(cluster.verb(&["jar", "--update"]).args(main).arg("hang"));
-    await_output(&cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
+    await_output(cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
 }
 
 #[test]
@@ -63,8 +66,8 @@ fn a_task_closes_before_its_next_instance_opens() {
     let project = Project::new();
     let cluster = Whole::start(1, 1);
     let out = format!("out={}", project.out());
-    let main =
-        ["--wait", "-c", &out, "-c", "lifecycle=1", "-c", "topology.acker.executors=0", "test.jar", "Faults", "forget"];
+    let settings = ["-c", &out, "-c", &quick_workers(), "-c", "lifecycle=1", "-c", "topology.acker.executors=0"];
+    let main = &[&["--wait"], &settings[..], &["test.jar", "Faults", "forget"]].concat();
     let await_calls = |expected: &str| {
         wait_for(expected, || {
             let text = std::fs::read_to_string(project.out()).unwrap();
@@ -87,11 +90,10 @@ fn a_task_closes_before_its_next_instance_opens() {
     assert!(cluster.json(&["autoscale", "faults", "reader=1..2"]).unwrap_err().contains("cannot scale automatically"));
 }
 
-#[test]
-fn an_update_and_a_kill_fail_no_tuple() {
+fn an_update_and_a_kill_fail_no_tuple(cluster: &Whole) {
     let project = Project::new();
-    let cluster = Whole::start(1, 1);
-    let main = ["--update", "--wait", "-c", &format!("out={}", project.out()), "-c", QUICK_JVM, "test.jar", "Steady"];
+    let main =
+        ["--update", "--wait", "-c", &format!("out={}", project.out()), "-c", &quick_workers(), "test.jar", "Steady"];
 
     let (code, output) = project.run(cluster.verb(&["jar"]).args(main).args(["broken", "-c", "unprepared=1"]));
     assert!(code == 4 && output.contains("cannot prepare"), "{code}: {output}");
@@ -138,7 +140,7 @@ fn a_kafka_word_count_loses_no_row_through_faults_and_changes() {
     let cluster = Whole::start(1, 3);
     let jars = files_in(&Storm::kafka_client()).join(",");
     let timeout = "topology.worker.timeout.secs=6";
-    let main = ["test.jar", "KafkaWords", &kafka.brokers(), "--jars", &jars, "-c", QUICK_JVM, "-c", timeout];
+    let main = ["test.jar", "KafkaWords", &kafka.brokers(), "--jars", &jars, "-c", &quick_workers(), "-c", timeout];
     project.succeed(cluster.verb(&["jar", "--wait"]).args(main));
 
     let sent = &AtomicUsize::new(0);

@@ -25,23 +25,23 @@ fn the_host_and_the_benchmark_compile_without_a_warning() {
     assert!(classes.path().join("squall/storm/Host.class").is_file());
 }
 
-#[test]
-fn tuples_reach_every_bolt_of_storms_examples() {
+/// Runs each of Storm's examples until tuples have reached all its bolts.
+fn run_examples(lines: &[&str]) {
     let project = Project::new();
-    for line in [
-        "org.apache.storm.starter.ExclamationTopology t",
-        "org.apache.storm.starter.FastWordCountTopology t",
-        "org.apache.storm.starter.InOrderDeliveryTest t",
-        "org.apache.storm.starter.MultipleLoggerTopology t",
-        "org.apache.storm.starter.RollingTopWords t remote",
-        "org.apache.storm.starter.SkewedRollingTopWords t remote",
-        "org.apache.storm.starter.SlidingTupleTsTopology t",
-        "org.apache.storm.starter.SlidingWindowTopology t",
-        "storm.starter.StatefulTopology t",
-        "storm.starter.StatefulWindowingTopology t",
-    ] {
+    for line in lines {
         project.run_until(&mut starter(&project, line), " end");
     }
+}
+
+/// These examples cover plain bolts, ticks, windows in event time, and stateful windows.
+#[test]
+fn tuples_reach_every_bolt_of_storms_examples() {
+    run_examples(&[
+        "org.apache.storm.starter.ExclamationTopology t",
+        "org.apache.storm.starter.RollingTopWords t remote",
+        "org.apache.storm.starter.SlidingTupleTsTopology t",
+        "storm.starter.StatefulWindowingTopology t",
+    ]);
 }
 
 #[test]
@@ -136,6 +136,22 @@ fn missing_tools_and_files_are_explained() {
 
     project.fail(faults().env("JAVA_HOME", "none"), &["error[SQ9050]", "apt-get install"]);
     project.fail(faults().env("STORM_HOME", "none"), &["error[SQ9050]", "mvn "]);
-    project.fail(faults().args(["--jars", "classes/Faults.class"]), &["error[SQ9052]", "not a complete ZIP"]);
+    fs::write(project.path("notes.jar"), "This is not an archive.").unwrap();
+    project.fail(faults().args(["--jars", "notes.jar"]), &["error[SQ9052]", "not a complete ZIP"]);
     project.fail(&mut project.local(&["test.jar", "Fault"]), &["error[SQ9052]", "no class Fault with a main method"]);
+}
+
+mod soak {
+    #[test]
+    #[ignore = "soak"]
+    fn tuples_reach_every_bolt_of_storms_other_examples() {
+        super::run_examples(&[
+            "org.apache.storm.starter.FastWordCountTopology t",
+            "org.apache.storm.starter.InOrderDeliveryTest t",
+            "org.apache.storm.starter.MultipleLoggerTopology t",
+            "org.apache.storm.starter.SkewedRollingTopWords t remote",
+            "org.apache.storm.starter.SlidingWindowTopology t",
+            "storm.starter.StatefulTopology t",
+        ]);
+    }
 }

@@ -1,12 +1,19 @@
 //! Builds the test topologies, and runs commands that use them.
 
 use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use squall_test_servers::{Storm, wait_for};
 use squall_tests::Daemon;
 use tempfile::TempDir;
+
+/// Keeps short-lived JVMs from spending their time on compiling and verifying code.
+const QUICK_JVM: &str =
+    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote";
+
+const SOURCES: &str = "tests/it/storm/java";
 
 /// A folder with `test.jar`, and the file to which its components write.
 pub struct Project(TempDir);
@@ -27,11 +34,38 @@ pub fn compile(sources: &str, classes: &Path) {
     assert!(javac.status().unwrap().success());
 }
 
+/// Returns the setting that gives a cluster's JVMs quick options. They do not inherit the test's environment.
+pub fn quick_workers() -> String {
+    format!("topology.worker.childopts={QUICK_JVM}")
+}
+
+/// Returns the jar of the test topologies. The first test that needs it builds it for all others.
+fn test_jar() -> PathBuf {
+    let mut sources = files_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join(SOURCES));
+    sources.sort();
+    let mut hasher = DefaultHasher::new();
+    for source in sources {
+        fs::read(source).unwrap().hash(&mut hasher);
+    }
+    Storm::home().hash(&mut hasher);
+
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let jar = folder.join(format!("storm-{:x}.jar", hasher.finish()));
+    if !jar.exists() {
+        let work = tempfile::tempdir_in(folder).unwrap();
+        compile(SOURCES, &work.path().join("classes"));
+        let mut archive = Command::new("jar");
+        assert!(archive.args(["cf", "test.jar", "-C", "classes", "."]).current_dir(&work).status().unwrap().success());
+        // Other tests may build it at the same time, and must not see a partial file.
+        fs::rename(work.path().join("test.jar"), &jar).unwrap();
+    }
+    jar
+}
+
 impl Project {
     pub fn new() -> Self {
         let project = Self(tempfile::tempdir().unwrap());
-        compile("tests/it/storm/java", &project.path("classes"));
-        project.succeed(Command::new("jar").args(["cf", "test.jar", "-C", "classes", "."]));
+        fs::copy(test_jar(), project.path("test.jar")).unwrap();
         project
     }
 
@@ -64,6 +98,7 @@ impl Project {
         if !command.get_envs().any(|(name, _)| name == "STORM_HOME") {
             command.env("STORM_HOME", Storm::home());
         }
+        command.env("JAVA_TOOL_OPTIONS", QUICK_JVM);
 
         Daemon::start(command.current_dir(&self.0).env("TMPDIR", self.0.path()), &self.path("log")).unwrap()
     }

@@ -90,7 +90,7 @@ impl<'a> Tally<'a> {
     }
 
     pub fn events(&self) -> String {
-        String::from_utf8_lossy(&self.cluster.squall(&["events"]).stdout).into_owned()
+        self.cluster.text(&["events"])
     }
 
     async fn happens(&self, kind: &str, times: usize) {
@@ -115,7 +115,7 @@ impl Drop for Tally<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for line in [&["status"][..], &["events"], &["logs", "tally"]] {
-                eprintln!("---- {line:?}\n{}", String::from_utf8_lossy(&self.cluster.squall(line).stdout));
+                eprintln!("---- {line:?}\n{}", self.cluster.text(line));
             }
         }
     }

@@ -224,7 +224,7 @@ async fn a_worker_that_comes_and_goes_is_given_new_work_last() {
 #[tokio::test]
 async fn a_resubmitted_topology_does_not_inherit_earlier_losses() {
     let cluster = Whole::start(1, 2);
-    let lost = || String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).matches("state-lost").count();
+    let lost = || cluster.text(&["events"]).matches("state-lost").count();
     let oracle = Oracle::submit(&cluster);
     let before: Vec<_> = cluster.running("oracle").await.into_iter().collect();
     oracle.makes_progress().await;

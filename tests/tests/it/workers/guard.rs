@@ -48,7 +48,7 @@ impl Hermit {
 }
 
 fn events(cluster: &Whole) -> String {
-    String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned()
+    cluster.text(&["events"])
 }
 
 fn is_alive(pid: i32) -> bool {
@@ -98,7 +98,7 @@ async fn a_hung_call_is_reported_and_its_slot_is_restarted() {
     hermit.goes_on().await;
     hermit.tokens_only_grow();
     assert!(slots.iter().all(|slot| slot.worker == "worker-1"));
-    let said = String::from_utf8_lossy(&cluster.squall(&["logs", "hermit", "--grep", "SQ8015"]).stdout).into_owned();
+    let said = cluster.text(&["logs", "hermit", "--grep", "SQ8015"]);
     assert!(said.contains("a call of sink"), "{said}");
 }
 

@@ -47,7 +47,7 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
     oracle.makes_progress().await;
-    let told = |line: &[&str]| String::from_utf8_lossy(&cluster.squall(line).stdout).into_owned();
+    let told = |line: &[&str]| cluster.text(line);
     let all = told(&["logs", "oracle", "--grep", "running$"]);
     for slot in &before {
         let worker = format!("\"worker\":\"{}\"", slot.worker);

@@ -12,7 +12,7 @@ fn steps(cluster: &Whole, kind: &str) -> usize {
 }
 
 fn events(cluster: &Whole) -> String {
-    String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned()
+    cluster.text(&["events"])
 }
 
 /// Waits until the event has occurred `times` times, and returns all events so far.
@@ -488,7 +488,7 @@ mod soak {
         let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
         // The leader's own limit on the step is 30 s, and started before the hold was reached.
         tokio::time::sleep(std::time::Duration::from_secs(32)).await;
-        let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
+        let status = cluster.text(&["status"]);
         assert!(status.contains("component sink is still preparing") && !status.contains("SQ8021"), "{status}");
         drop(hold);
         reaches(&cluster, "move-finished", 1).await;

@@ -50,7 +50,7 @@ impl<'a> Scaled<'a> {
     }
 
     fn text(&self, line: &[&str]) -> String {
-        String::from_utf8_lossy(&self.tally.cluster.squall(&[line, &["-o", "table"]].concat()).stdout).into_owned()
+        self.tally.cluster.text(&[line, &["-o", "table"]].concat())
     }
 }
 

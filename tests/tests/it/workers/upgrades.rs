@@ -11,7 +11,7 @@ use squall_tests::whole::{SOON, SlotProcess, Whole, kill};
 
 /// The events of a cluster, as text.
 fn events(cluster: &Whole) -> String {
-    String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned()
+    cluster.text(&["events"])
 }
 
 async fn happens(cluster: &Whole, kind: &str, times: usize) {
@@ -128,7 +128,7 @@ async fn a_manual_rollback_works_while_the_old_version_is_on_standby() {
     oracle.makes_progress().await;
     oracle.is_whole().await;
     // Its log is still readable, and shows a clean shutdown.
-    let said = String::from_utf8_lossy(&cluster.squall(&["logs", "oracle"]).stdout).into_owned();
+    let said = cluster.text(&["logs", "oracle"]);
     let elsewhere = |line: &&str| {
         before.iter().all(|it| !line.contains(&format!("\"number\":{},\"worker\":\"{}\"", it.number, it.worker)))
     };

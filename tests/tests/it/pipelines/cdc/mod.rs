@@ -121,7 +121,7 @@ impl Drop for Run {
     }
 }
 
-/// The cases that run on each version of PostgreSQL.
+/// The cases that hold for every version of PostgreSQL. A soak repeats them on the newest.
 const CASES: &[fn(&Postgres)] = &[
     tables::every_type_and_change_arrives,
     tables::setup_errors_name_the_statement_that_fixes_them,
@@ -145,11 +145,10 @@ const CASES: &[fn(&Postgres)] = &[
     footprint::a_failed_sink_leaves_the_slot_only_after_a_checkpoint,
 ];
 
-/// Runs the common cases and `more`.
-fn run_cases(server: &Postgres, more: &[fn(&Postgres)]) {
+/// Runs cases side by side, and then one that needs the server to itself.
+fn run_cases(server: &Postgres, cases: &[fn(&Postgres)]) {
     // The source limits the time of its cleanup, so the cases must not starve each other.
     const THREADS: usize = 4;
-    let cases = [more, CASES].concat();
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
@@ -172,16 +171,18 @@ fn tables_are_followed_through_changes_and_failures() {
         parts::a_snapshot_reaches_files_once_in_parts,
         super::recipes::live_table,
     ];
-    run_cases(&server, &more);
+    run_cases(&server, &[&more, CASES].concat());
     pgbench::the_example_equals_the_batch_query(&mut server);
 }
 
 #[test]
 fn tables_are_followed_on_postgres_18() {
-    let more = [
+    let cases = [
+        tables::every_type_and_change_arrives,
+        footprint::a_stored_generated_column_blocks_no_write,
         footprint::a_virtual_column_is_refused_before_it_blocks_writes,
         footprint::only_the_default_publication_is_repaired,
         tables::a_snapshot_outlasts_the_timeouts_of_its_role,
     ];
-    run_cases(&Postgres::start_18(), &more);
+    run_cases(&Postgres::start_18(), &cases);
 }

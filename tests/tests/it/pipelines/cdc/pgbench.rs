@@ -133,7 +133,7 @@ pub fn submit(cluster: &Whole, urls: &[String; 2], edit: impl Fn(&str) -> String
 }
 
 pub fn status(cluster: &Whole) -> String {
-    String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned()
+    cluster.text(&["status"])
 }
 
 pub fn a_kill_ends_a_snapshot_and_names_the_slot(cluster: &Whole, server: &Postgres) {

@@ -76,3 +76,9 @@ fn the_report_continues_and_equals_the_batch_query_through_mixed_faults() {
     drop(load);
     verify(&source, &target, || status(&field.cluster));
 }
+
+#[test]
+#[ignore = "soak"]
+fn every_case_passes_on_postgres_18() {
+    super::run_cases(&Postgres::start_18(), super::CASES);
+}

@@ -39,7 +39,7 @@ fn tables_are_rebuilt_and_reconciled() {
 }
 
 #[test]
-fn topics_are_replayed() {
+fn topics_are_replayed_and_random_edits_leave_every_target_right() {
     let kafka = Kafka::start();
     let postgres = Postgres::start();
     logs::exactly_one_version_emits_each_window(&kafka, &postgres);
@@ -48,6 +48,7 @@ fn topics_are_replayed() {
     logs::totals_before_since_are_reported(&kafka, &postgres);
     logs::a_source_starts_at_a_time(&kafka);
     logs::a_rejected_message_is_sent_again(&kafka);
+    random::run(&kafka, &postgres, 1..2, 4);
 }
 
 #[test]
@@ -85,16 +86,13 @@ fn objects_are_replayed_unless_they_have_changed() {
     run.assert_fails("1.jsonl");
 }
 
-#[test]
-fn random_edits_leave_every_target_right() {
-    random::run(1..3, 4);
-}
-
 mod soak {
+    use super::*;
+
     #[test]
     #[ignore = "soak"]
     fn three_hundred_random_edits_leave_every_target_right() {
         let seed = u64::from(std::process::id());
-        super::random::run(seed..seed + 3, 100);
+        random::run(&Kafka::start(), &Postgres::start(), seed..seed + 3, 100);
     }
 }

@@ -55,9 +55,7 @@ struct Trial<'a> {
 }
 
 /// Makes `edits` edits for each seed. The seeds run side by side.
-pub fn run(seeds: Range<u64>, edits: usize) {
-    let kafka = &Kafka::start();
-    let postgres = &Postgres::start();
+pub fn run(kafka: &Kafka, postgres: &Postgres, seeds: Range<u64>, edits: usize) {
     let cluster = &Whole::start(1, 3);
 
     std::thread::scope(|scope| {
@@ -237,6 +235,6 @@ impl Trial<'_> {
     }
 
     fn status(&self) -> String {
-        String::from_utf8_lossy(&self.cluster.squall(&["status"]).stdout).into_owned()
+        self.cluster.text(&["status"])
     }
 }

@@ -217,7 +217,7 @@ fn id_in_record(row: &Value) -> Option<u64> {
 }
 
 fn status(cluster: &Whole) -> String {
-    String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned()
+    cluster.text(&["status"])
 }
 
 /// Returns a counter of a component and of the helpers that a query adds to it. Fails unless every slot has reported.

@@ -5,53 +5,48 @@ use serde_json::{Value, json};
 use super::http::Api;
 use crate::cluster::support::{Up, ran, squall};
 
-struct Site {
-    up: Up,
-    api: Api,
-    admin: String,
+/// Starts a master with the demo's topology, which has a setting but no program. Returns it with an admin's token.
+fn start() -> (Up, String) {
+    let up = Up::master(&["--tokens-required", "true", "--dashboard-hosts", "squall.example"]);
+    let (_, admin, _) =
+        ran(squall().args(["tokens", "bootstrap", "ann", "--data-dir"]).arg(up.dir.path().join("data")));
+    let admin = admin.trim().to_owned();
+
+    std::fs::write(up.dir.path().join("demo.json"), ran(squall().args(["demo", "--describe"])).1).unwrap();
+    run(&up, &admin, "submit --description demo.json --set plain=confidential");
+    (up, admin)
 }
 
-impl Site {
-    /// Starts a master with the demo's topology, which has a setting but no program.
-    fn start() -> Self {
-        let up = Up::master(&["--tokens-required", "true", "--dashboard-hosts", "squall.example"]);
-        let (_, admin, _) =
-            ran(squall().args(["tokens", "bootstrap", "ann", "--data-dir"]).arg(up.dir.path().join("data")));
-        let site = Self { api: Api::new(&up.dashboard), up, admin: admin.trim().to_owned() };
-        std::fs::write(site.up.dir.path().join("demo.json"), ran(squall().args(["demo", "--describe"])).1).unwrap();
-        site.run("submit --description demo.json --set plain=confidential");
-        site
-    }
+fn run(up: &Up, token: &str, line: &str) -> String {
+    let (code, stdout, stderr) = up.run_with(&["--token", token], line);
+    assert_eq!(code, 0, "{line}: {stderr}");
+    stdout.trim().to_owned()
+}
 
-    fn run(&self, line: &str) -> String {
-        let (code, stdout, stderr) = self.up.run_with(&["--token", &self.admin], line);
-        assert_eq!(code, 0, "{line}: {stderr}");
-        stdout.trim().to_owned()
-    }
-
-    /// Signs in, and returns a client with the cookie.
-    fn sign_in(&self, token: &str) -> Api {
-        let response = self.api.post("/session", &json!({ "token": token }));
-        let cookie = response.head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
-        assert!(cookie.contains("; HttpOnly; SameSite=Strict"), "{cookie}");
-        self.api.with("cookie", cookie.split(';').next().unwrap())
-    }
+/// Signs in, and returns a client with the cookie.
+fn sign_in(up: &Up, token: &str) -> Api {
+    let api = Api::new(&up.dashboard);
+    let response = api.post("/session", &json!({ "token": token }));
+    let cookie = response.head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+    assert!(cookie.contains("; HttpOnly; SameSite=Strict"), "{cookie}");
+    api.with("cookie", cookie.split(';').next().unwrap())
 }
 
 #[test]
 fn every_route_needs_a_token_and_the_read_role_only_reads() {
-    let site = Site::start();
-    let description = site.api.get("/openapi.json").json(200);
+    let (up, admin) = start();
+    let stranger = Api::new(&up.dashboard);
+    let description = stranger.get("/openapi.json").json(200);
     for (path, operations) in description["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys().filter(|method| *method != "delete") {
             let path = path.replace("{name}", "trending").replace("{view}", "top");
-            let response = site.api.request(&method.to_uppercase(), &path, r#"{"token":"x"}"#);
+            let response = stranger.request(&method.to_uppercase(), &path, r#"{"token":"x"}"#);
             let failure = if response.status == 200 { response.failure() } else { response.json(401) };
             assert_eq!(failure["status"], 401, "{method} {path}: {failure}");
         }
     }
 
-    let reader = site.sign_in(&site.run("tokens create bob --role read"));
+    let reader = sign_in(&up, &run(&up, &admin, "tokens create bob --role read"));
     let session = reader.get("/session").json(200);
     assert_eq!([&session["user"], &session["role"]], ["bob", "read"]);
     let topology = reader.get("/topologies/trending").json(200);
@@ -59,7 +54,7 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
     assert!(!topology.to_string().contains("confidential"), "{topology}");
     for path in ["/topologies/trending/definition", "/topologies/trending/definition?version=1"] {
         let shows_settings = |api: &Api| api.get(path).json(200).to_string().contains("confidential");
-        assert!(!shows_settings(&reader) && shows_settings(&site.sign_in(&site.admin)), "{path}");
+        assert!(!shows_settings(&reader) && shows_settings(&sign_in(&up, &admin)), "{path}");
     }
     reader.get("/topologies/trending/definition?version=2").json(404);
     assert_eq!(reader.get("/topologies/trending/tap?component=posts&stream=__samples").failure()["status"], 403);
@@ -77,16 +72,16 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
 
     let mut stream = reader.get("/stream");
     stream.find("cluster", |_| true).unwrap();
-    let tokens: Value = serde_json::from_str(&site.run("-o json tokens list")).unwrap();
+    let tokens: Value = serde_json::from_str(&run(&up, &admin, "-o json tokens list")).unwrap();
     let bob = tokens["tokens"].as_array().unwrap().iter().find(|token| token["user"] == "bob").unwrap();
-    site.run(&format!("tokens revoke {}", bob["id"].as_str().unwrap()));
+    run(&up, &admin, &format!("tokens revoke {}", bob["id"].as_str().unwrap()));
     assert_eq!(stream.failure()["status"], 401);
 }
 
 #[test]
 fn actions_apply_once_to_the_previewed_state_and_bad_requests_change_nothing() {
-    let site = Site::start();
-    let api = site.sign_in(&site.admin);
+    let (up, admin) = start();
+    let api = sign_in(&up, &admin);
     let previewed = |action: Value| {
         let preview = api.post("/actions/preview", &action).json(200);
         let (id, revision) = (&preview["request_id"], &preview["expected_revision"]);
