@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
-use squall_test_servers::wait_for;
+use squall_test_servers::{Port, wait_for};
 
 use super::site::{Site, counter};
 
@@ -130,6 +130,41 @@ fn pipelines_keep_their_binary_until_an_upgrade() {
 
     site.run("upgrade").expect(0, "0 upgraded, 2 unchanged");
     site.run("apply repo").expect(0, "1 unchanged");
+}
+
+#[test]
+fn no_rollback_reaches_a_release_that_cannot_write_the_staged_rows() {
+    let closed = Port::reserve();
+    let file = format!(
+        r#"name = "a"
+checkpoints = {{}}
+spout.rows = {{ type = "file", path = "in.jsonl", follow = true, shared = true, fields = {{ key = "int" }} }}
+bolt.counts.sql = "SELECT key, 1 AS n FROM rows"
+bolt.seen = {{ type = "alert", input = "counts", key = ["key"], when = "n > 0" }}
+sink.hook = {{ type = "http", input = "seen", url = "http://{}" }}
+"#,
+        closed.address()
+    );
+    let mut site = Site::start(1);
+    site.write("in.jsonl", "");
+    site.write("a.toml", &file);
+    site.run("submit a.toml --wait").expect(0, "version 1");
+
+    // Another binary stands in for the next release, and the edit for its decision to hold back the sink's rows.
+    fs::copy(&site.binary, site.path("next")).unwrap();
+    site.append("next", "another build");
+    site.binary = site.path("next");
+    site.edit("a.toml", "1 AS n FROM rows", "count(*) AS n FROM rows GROUP BY key");
+    site.run("submit a.toml --update --reset counts --in-place --wait").expect(0, "version 2");
+
+    site.append("in.jsonl", "{\"key\":1}\n");
+    wait_for("the sink's problem", || {
+        let plan = site.run("plan rollback a");
+        if plan.text.contains("SQ2946") { Ok(()) } else { Err(plan.text) }
+    });
+    let refused = site.run("rollback a");
+    assert!(refused.code != 0 && refused.text.contains("sink hook has a problem"), "{}", refused.text);
+    assert_eq!(site.json("describe a")["summary"]["version"], 2);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use squall_types::codes;
 
 use super::rollback::{self, Undo};
 use super::upgrade::{self, UpgradeOptions};
-use super::{checkpoint_rules, costs, edits, enabling, read, rebalance, state_moves};
+use super::{checkpoint_rules, costs, edits, enabling, read, rebalance, staged_rows, state_moves};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
@@ -27,7 +27,11 @@ pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanRespons
 pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, mut what: What) -> Answer<v1::PlanResponse> {
     let notes = match &mut what {
         What::Submit(header) => edits::review(core, header).await?.notes(),
-        What::Rollback(request) => edits::review_rollback(core, request).await.map(|()| Vec::new())?,
+        What::Rollback(request) => {
+            staged_rows::review_rollback(core, request).await?;
+            edits::review_rollback(core, request).await?;
+            Vec::new()
+        }
         What::Rebalance(_) | What::Kill(_) | What::Drain(_) => Vec::new(),
     };
 

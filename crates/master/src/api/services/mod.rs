@@ -21,6 +21,7 @@ mod rebalance;
 mod rollback;
 mod scaling;
 pub(crate) mod secrets;
+mod staged_rows;
 mod state_moves;
 pub(crate) mod store;
 mod storm_jar;

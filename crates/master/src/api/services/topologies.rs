@@ -15,7 +15,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
-use super::{checkpoint_rules, dry_run, edits, logs, overrides, read, rebalance, scaling, state_moves, upgrade};
+use super::{
+    checkpoint_rules, dry_run, edits, logs, overrides, read, rebalance, scaling, staged_rows, state_moves, upgrade,
+};
 use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -452,6 +454,9 @@ impl Topologies for TopologiesService {
         let now = self.0.cluster_time();
         let again = matches!(self.0.read().answered(meta.request, now), Ok(Some(_)));
         let undone = upgrade::to_undo(&self.0.read(), &name, to, again)?;
+        if !again {
+            staged_rows::review_rollback(&self.0, &request).await?;
+        }
         if let Some(undone) = undone {
             return Ok(self.undo(meta, &name, request, undone).await?);
         }
