@@ -141,7 +141,8 @@ fn count_lost(task: &Task, count: usize) -> Result<(), Fault> {
     if count == 0 {
         return Ok(());
     }
-    task.lose_own(&format!("{count} entries were deleted from the stream before they were processed"), count as u64)
+    // One read shows only a part of such a loss, so its size is left to the counter.
+    task.lose_own("entries were deleted from the stream before they were processed", count as u64)
 }
 
 /// Handles the result of a command that keeps a loss for the next run. Its failure must not prevent this run's report.
@@ -291,13 +292,22 @@ impl Consumer {
 
     /// Moves the group back before a gap that a read has skipped, so that the next run finds the same loss.
     ///
-    /// The entries of that read are delivered twice. They stay pending, because another task may have them by now.
+    /// The entries of that read stay pending, because another task may have them by now.
     async fn move_back(&self, task: &Task, to: Group) {
         let mut command = cmd("XGROUP");
         command.arg("SETID").arg(&self.options.stream).arg(&self.options.group).arg(to.delivered.to_string());
         command.arg("ENTRIESREAD").arg(entries_read(to.read));
 
         warn_unless_kept(task, query(&self.reading, &command).await);
+    }
+
+    /// Leaves out the pending entries that lie after the group's position. The group was moved back before them, so a
+    /// read of new entries returns them again. If the position has advanced meanwhile, a later claim finds them.
+    fn without_unread(&self, task: &Task, mut entries: Vec<Entry>) -> Vec<Entry> {
+        if let Some(progress) = self.progress(task) {
+            entries.retain(|(id, _)| EntryId::parse(id).is_none_or(|id| id <= progress.delivered));
+        }
+        entries
     }
 
     /// Takes over entries whose lease has ended. Returns `None` if there are none.
@@ -319,12 +329,13 @@ impl Consumer {
             warn_unless_kept(task, marks::set(&self.reading, &self.options, self.task).await);
         }
         count_lost(task, deleted)?;
-        Ok(Some(claimed))
+        Ok(Some(self.without_unread(task, claimed)))
     }
 
     async fn next_entries(&self, task: &Task) -> Result<Vec<Entry>, Fault> {
         if let Some(after) = self.recovered.take() {
             let entries = entries_of_read(query(&self.reading, &self.read_group(&after)).await?)?;
+            let entries = self.without_unread(task, entries);
             if let Some((last, _)) = entries.last() {
                 self.recovered.replace(Some(last.clone()));
                 return Ok(entries);

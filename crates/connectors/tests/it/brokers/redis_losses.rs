@@ -108,8 +108,14 @@ fn a_trim_between_the_check_and_the_read(broker: &Broker) {
     add(broker, "burst", 1..101, &["XTRIM burst MAXLEN 10"]);
     fail_twice_then_skip(&mut job, "90 entries were trimmed");
     wait_for_id(&job, 100);
+    job.wait_until("the group's end", |_| cli(broker, "XINFO GROUPS burst").contains(&entry(100)));
+    job.wait_until("the acknowledgements", |_| cli(broker, "XPENDING burst g").starts_with('0'));
     job.stop();
     assert_eq!(job.metric("source.lost"), Some(90), "{}", job.log());
+
+    // The failed run had already read these entries, which must not arrive twice.
+    let after_gap = Vec::from_iter(ids(&job.rows()).into_iter().filter(|id| *id > 0));
+    assert_eq!(after_gap, Vec::from_iter(91..101));
 }
 
 fn a_deleted_unread_entry(broker: &Broker) {
