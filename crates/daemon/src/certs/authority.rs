@@ -109,12 +109,14 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Generates a self-signed CA that is valid for `valid_for` from `now`.
+    /// Generates a self-signed CA that expires `valid_for` after `now`.
     ///
     /// # Errors
     /// Fails if the period is too long, or the system provides no randomness.
     pub fn generate(name: &str, now: UnixMillis, valid_for: Duration) -> Result<Issued, CertError> {
         let mut params = params_with_validity(now, valid_for)?;
+        // A CA cannot be renewed as its certificates are, so a clock that is ahead must not postpone its start.
+        params.not_before = OffsetDateTime::UNIX_EPOCH;
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

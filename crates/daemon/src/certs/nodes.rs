@@ -147,6 +147,14 @@ mod tests {
     }
 
     #[test]
+    fn an_authority_from_a_clock_that_was_ahead_is_valid() {
+        let issued = Authority::generate(NODE_AUTHORITY, NOW.plus(DAY * 100), DAY * 1_000).unwrap();
+        let der = CertificateDer::from_pem_slice(issued.cert.as_bytes()).unwrap();
+        let (_, certificate) = X509Certificate::from_der(&der).unwrap();
+        assert!(certificate.validity().not_before.timestamp() < (NOW.get() / 1_000).cast_signed());
+    }
+
+    #[test]
     fn the_nodes_authority_cannot_vouch_for_a_user() {
         let key = NodeKey::generate().unwrap();
         let identity = |pem: String| Identity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
