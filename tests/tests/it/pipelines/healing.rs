@@ -18,7 +18,7 @@ parallelism = 3
 state = { memory = "4MiB" }
 spout.rows = { type = "file", path = "INPUT", follow = true, shared = true, fields = { id = "int", note = "text" } }
 bolt.counts = { sql = "SELECT id, note, count(*) AS n FROM rows GROUP BY id, note" }
-sink.totals = { type = "postgres", input = "counts", url = POSTGRES, table = "totals", key = ["id", "note"] }
+sink.totals = { type = "postgres", input = "counts", url = "URL", table = "totals", key = ["id", "note"] }
 "#;
 
 /// The rows that are written at a time. Their state exceeds the memory, so each worker needs its disk.
@@ -41,7 +41,9 @@ async fn start() -> (Site, [Forwarder; 4]) {
 
     let input = site.cluster.folder().join("in.jsonl");
     fs::write(&input, "").unwrap();
-    site.submit("sales", &FILE.replace("INPUT", input.to_str().unwrap()), &[]);
+    // These workers read no secret files.
+    let text = FILE.replace("INPUT", input.to_str().unwrap()).replace("URL", &site.postgres.url());
+    site.submit("sales", &text, &[]);
     site.await_three_workers("sales").await;
     send_wave(&site, 0);
     (site, forwarders)
