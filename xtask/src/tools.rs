@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 use crate::shell::Cmd;
+use crate::workspace::Metadata;
 
 const NEXTEST_VERSION: &str = "0.9.132";
 const DENY_VERSION: &str = "0.19.0";
@@ -28,7 +29,12 @@ pub fn soak_nextest() -> Result<Cmd, Error> {
 /// Returns `cargo nextest`.
 pub fn nextest_program() -> Result<Cmd, Error> {
     let features = ["--no-default-features", "--features=default-no-update"];
-    Ok(cargo_tool("nextest", NEXTEST_VERSION, &features)?.system_openssl())
+    let nextest = cargo_tool("nextest", NEXTEST_VERSION, &features)?.system_openssl();
+
+    // The script passes each call on to the user's own wrapper, such as sccache.
+    let wrapper = Metadata::read()?.workspace_root.join("xtask/rustc-for-tests");
+    let users_wrapper = std::env::var_os("RUSTC_WRAPPER").unwrap_or_default();
+    Ok(nextest.env("RUSTC_WRAPPER", wrapper).env("SQUALL_RUSTC_WRAPPER", users_wrapper))
 }
 
 /// Returns `cargo deny`.
