@@ -33,7 +33,7 @@ const SOURCES: [&str; 2] = ["squall-component", "squall-host"];
 const MOVED: [(&str, &str); 0] = [];
 
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
-const INTERNAL_CHANGES: [&str; 0] = [];
+const INTERNAL_CHANGES: [&str; 1] = ["field CheckpointStats.cleanup in"];
 
 /// Fails if a change since `commit` can break a program.
 pub fn run(commit: &str) -> Result<(), Error> {
