@@ -18,7 +18,7 @@ pub(super) struct Gap {
     pub next: u64,
 }
 
-/// What one connection passes on to the next.
+/// The evidence about event IDs that one connection passes on to the next.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Evidence {
     numbering: Numbering,
