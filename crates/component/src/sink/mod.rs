@@ -4,13 +4,16 @@
 //! [`Writer`]. The writer runs on its own thread, so the lane stays responsive while the sink blocks.
 
 mod api;
+mod commit;
 mod complete;
 mod deferred;
 mod findings;
+mod machine;
 mod outputs;
 mod parts;
 mod rebuild;
 mod reconcile;
+mod restore;
 mod staging;
 mod transactional;
 mod writer;
