@@ -52,13 +52,17 @@ pub mod nats;
 #[cfg(feature = "s3")]
 mod object;
 #[cfg(any(
-    feature = "kafka",
+    feature = "http",
     feature = "postgres",
     feature = "s3",
     feature = "mqtt",
     feature = "nats",
     feature = "redis"
 ))]
+#[cfg_attr(
+    not(all(feature = "kafka", feature = "postgres", feature = "redis")),
+    allow(dead_code, reason = "some connectors are left out")
+)]
 mod outage;
 #[cfg(any(feature = "postgres", feature = "mqtt", feature = "nats", feature = "redis"))]
 #[cfg_attr(

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
-use squall::{Code, HealthReporter, Logger, Severity, SpoutContext};
+use squall::{Code, HealthReporter, Logger, ProblemKind, Severity, SpoutContext};
 
 /// A source has skipped input that disappeared before it was read.
 pub const INPUT_LOST: Code = Code::new(9012);
@@ -48,7 +48,9 @@ impl Losses {
     pub(crate) fn report(&self, cause: &str, records: u64) -> bool {
         if self.on_loss == OnLoss::Fail {
             self.has_failed.store(true, Ordering::Relaxed);
-            self.health.fatal(&format!("{cause}; set `on_loss = \"skip\"` to continue with the remaining input"));
+            // Another worker would find the same loss.
+            let message = format!("{cause}; set `on_loss = \"skip\"` to continue with the remaining input");
+            self.health.fatal_of(ProblemKind::Refused, &message);
             return false;
         }
         self.skip(cause, records);

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use squall::{Column, CommitId, DataType, SinkError, Value};
+use squall::{Column, CommitId, DataType, ProblemKind, SinkError, Value};
 
 use crate::OUTPUT_AHEAD;
 
@@ -45,7 +45,8 @@ impl Marker {
                 "{target} has the output of checkpoint {stored} from `{}`, but this task is at checkpoint {}, so it \
                  would write rows twice; see `squall explain {OUTPUT_AHEAD}`",
                 self.writer, self.checkpoint
-            ))),
+            ))
+            .with_kind(ProblemKind::Refused)),
         }
     }
 }

@@ -9,9 +9,10 @@ use squall_formats::{DecodeOptions, Pushdown};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::connector::{OptionError, SourceConnector};
+use crate::outage::Fault;
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
-use crate::subscription::{self, Chunk, Fault, Protocol, Target};
+use crate::subscription::{self, Chunk, Protocol, Target};
 
 /// Reads a WebSocket. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -87,9 +88,13 @@ impl Protocol for WebSocket {
 
     fn start(&self, _: Timestamp) {}
 
+    fn logs_in_late(&self) -> bool {
+        !self.send.is_empty()
+    }
+
     async fn connect(&self, (): &()) -> Result<Socket, Fault> {
         let messages: Result<Vec<_>, _> = self.send.iter().map(Secret::resolve).collect();
-        let messages = messages.map_err(Fault::setup)?;
+        let messages = messages.map_err(Fault::invalid)?;
         let mut socket = Socket::connect(&self.target, &[], self.max_message).await?;
         for message in messages {
             socket.send(Message::text(message)).await?;

@@ -13,9 +13,10 @@ use self::cursor::{Overlap, Position, Verdict};
 pub use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector};
 use crate::loss::Losses;
+use crate::outage::Fault;
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
-use crate::subscription::{self, Chunk, Fault, Protocol, Subscription, Target};
+use crate::subscription::{self, Chunk, Protocol, Subscription, Target};
 
 /// One of the public servers that Bluesky operates.
 pub const PUBLIC_URL: &str = "wss://jetstream2.us-east.bsky.network/subscribe";

@@ -31,7 +31,7 @@ pub(crate) fn skip() -> OnLoss {
 
 /// Reads a secret. A failure is a setup error.
 pub(crate) fn resolve(secret: &Secret) -> Result<String, Fault> {
-    secret.resolve().map_err(|error| Fault::setup(error.to_string()))
+    secret.resolve().map_err(Fault::invalid)
 }
 
 /// Splits `HOST:PORT`. An IPv6 address is written in brackets.

@@ -18,6 +18,7 @@ use serde_json::Value as Json;
 use squall::metrics::Gauge;
 use squall::{Clock, HealthReporter, Logger, RecordBatch};
 use squall_formats::pool::Jobs;
+use squall_types::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -27,7 +28,7 @@ use crate::OnLoss;
 use crate::loss::Losses;
 use crate::outage::Fault;
 use crate::ownership::Ownership;
-use crate::reconnect::{Failure, reconnect};
+use crate::reconnect::reconnect;
 
 /// The time for which [`Session::read`] waits for a first message.
 pub(crate) const IDLE: Duration = Duration::from_millis(500);
@@ -304,7 +305,7 @@ impl<S: Session> Reader<S> {
         let Shared { task, health, connected, .. } = &*self.shared;
         let mut was_setup = false;
         let mut contest = Contest::default();
-        let attempt = async || {
+        let attempt = async |_: &mut Backoff| {
             let session = tokio::select! {
                 session = self.connect(contest.yields_at) => session,
                 () = self.stopped() => return Break(()),
@@ -328,7 +329,7 @@ impl<S: Session> Reader<S> {
                 return Break(());
             }
             was_setup = fault.is_setup;
-            Continue(Failure { message: fault.message, is_fatal: was_setup, has_worked: false, wait: Duration::ZERO })
+            Continue(fault)
         };
         reconnect(health, MAX_BACKOFF, attempt, async || self.stopped().await).await;
     }
@@ -349,13 +350,17 @@ impl<S: Session> Reader<S> {
     async fn serve(&self, session: S, after_setup_error: bool) -> Result<(), Fault> {
         self.shared.connected.store(true, Relaxed);
         self.shared.task.has_connected.store(true, Relaxed);
-        // A broker may accept the connection and then refuse the subscription again.
-        if !after_setup_error {
+
+        // A broker may accept the connection and then refuse the subscription, so only a read shows that the session
+        // works. Back-pressure can delay that read for any time, and an outage must not seem to last so long.
+        let awaits_read = after_setup_error || self.jobs.has_room();
+        if !awaits_read {
             self.shared.health.clear();
         }
+
         let (unacked, acked) = (RefCell::new(Unacked::new()), Notify::new());
         let served = tokio::select! {
-            result = self.read(&session, &unacked, &acked, after_setup_error) => result,
+            result = self.read(&session, &unacked, &acked, awaits_read) => result,
             result = self.acknowledge(&session, &unacked, &acked) => result,
         };
 
@@ -421,12 +426,14 @@ impl<S: Session> Reader<S> {
         let (health, mut has_failed) = (&self.shared.health, false);
         while self.layout.decoder.needs_preparing() && !chunk.is_empty() {
             let loading = tokio::task::spawn_blocking(move || (chunk.prepare(), chunk)).await;
-            let (result, returned) = loading.map_err(|error| Fault::outage(error.to_string()))?;
+            let (result, returned) = loading.map_err(|error| Fault::local(error.to_string()))?;
             chunk = returned;
             match result {
-                Ok(()) => break,
-                Err(error) if error.is_setup => health.fatal(&error.message),
-                Err(error) => health.problem(&error.message),
+                Ok(()) => {
+                    health.prove();
+                    break;
+                }
+                Err(error) => Fault::from(error).report(health),
             }
             has_failed = true;
             sleep(PROBE_INTERVAL).await;

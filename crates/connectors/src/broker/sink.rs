@@ -168,7 +168,10 @@ impl<P: Publisher> Sink for BrokerSink<P> {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         let watch = Watch::new(self.publisher.server(), context.health());
-        self.task = Some(Prepared { index: context.task_index(), watch, health: context.health() });
+        let health = context.health();
+        // Only a message shows whether the broker has a place for it, and lets this user write there.
+        health.await_proof();
+        self.task = Some(Prepared { index: context.task_index(), watch, health });
         Ok(())
     }
 
@@ -198,6 +201,12 @@ impl<P: Publisher> Sink for BrokerSink<P> {
 
     async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
         self.flush().await?;
+        if let Some(task) = &self.task
+            && self.outcomes.contains(&Outcome::Confirmed)
+        {
+            task.health.prove();
+        }
+
         self.first_id += self.outcomes.len() as u128;
         for (row, outcome) in self.values.chunks(self.input.len()).zip(self.outcomes.drain(..)) {
             if let Outcome::Refused(reason) = outcome {

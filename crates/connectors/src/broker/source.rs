@@ -7,8 +7,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use squall::{
-    Discovery, Next, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
-    TopologyBuilder,
+    Discovery, Next, ProblemKind, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
+    SpoutDeclarer, TopologyBuilder,
 };
 use squall_formats::Pushdown;
 use squall_formats::pool::{self, Jobs, Results};
@@ -136,6 +136,10 @@ impl<S: Session> Source for BrokerSource<S> {
         let open = self.open.as_mut().ok_or("the source is not open")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         open.shared.health.begin_opening();
+        // A schema registry is first asked for the schema of a message.
+        if self.layout.decoder.needs_preparing() {
+            open.shared.health.await_proof();
+        }
         open.shared.task.set_cursor(&from.cursor);
         let reader = Reader::<S> {
             options: self.options.clone(),
@@ -161,7 +165,8 @@ impl<S: Session> Source for BrokerSource<S> {
         let (split, sampled) = (*split, open.records >= SAMPLE_RECORDS);
         if thread.is_finished() {
             open.shared.connected.store(false, Relaxed);
-            open.shared.health.fatal("the source's reader has panicked; see the log, and restart the task");
+            let cause = "the source's reader has panicked; see the log, and restart the task";
+            open.shared.health.fatal_of(ProblemKind::Local, cause);
         }
         while out.has_capacity()
             && let Some(event) = open.events.try_next()

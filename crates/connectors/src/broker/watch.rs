@@ -4,12 +4,14 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use squall::HealthReporter;
+use squall::{HealthReporter, ProblemKind};
 use tokio::time::timeout;
 
 use crate::outage::{Fault, SLOW};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of that time in which the server must be reached. It is shorter, so that the two can be told apart.
+const REACH_TIMEOUT: Duration = Duration::from_secs(9);
 /// A connection is replaced if a request takes longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -50,13 +52,18 @@ impl Watch {
         timeout(CONNECT_TIMEOUT, Box::pin(attempt)).await.unwrap_or_else(|_| Err(silence(CONNECT_TIMEOUT)))
     }
 
+    /// Awaits the step of [`connect`](Self::connect) that opens the socket. A timeout has the kind `unreachable`.
+    pub(crate) async fn reach<T>(unreachable: &ProblemKind, step: impl Future<Output = T>) -> Result<T, Fault> {
+        timeout(REACH_TIMEOUT, step).await.map_err(|_| Fault { kind: unreachable.clone(), ..silence(REACH_TIMEOUT) })
+    }
+
     /// Awaits the answer to a request.
     pub(crate) async fn answer<T>(&self, request: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
         let mut request = pin!(request);
         if let Ok(answer) = timeout(SLOW, &mut request).await {
             return answer;
         }
-        self.health.problem(&self.locate(silence(SLOW)).message);
+        self.locate(silence(SLOW)).report(&self.health);
         self.is_slow.store(true, Ordering::Relaxed);
         let _reported = Reported(self);
         timeout(ANSWER_TIMEOUT - SLOW, request).await.unwrap_or_else(|_| Err(silence(ANSWER_TIMEOUT)))
@@ -64,5 +71,5 @@ impl Watch {
 }
 
 fn silence(time: Duration) -> Fault {
-    Fault::outage(format!("the server has not answered for {} s", time.as_secs()))
+    Fault::silent(format!("the server has not answered for {} s", time.as_secs()))
 }

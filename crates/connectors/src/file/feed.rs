@@ -3,7 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use squall::{HealthReporter, Logger, Next, RecordBatch, SourceCollector, SplitHandle, SpoutContext, Timestamp};
+use squall::{
+    HealthReporter, Logger, Next, ProblemKind, RecordBatch, SourceCollector, SplitHandle, SpoutContext, Timestamp,
+};
 use squall_formats::pool::{self, Jobs, Results};
 use squall_formats::{Chunk, Decoder};
 
@@ -23,7 +25,7 @@ pub(crate) enum Event<P> {
     Finished(SplitHandle),
     /// The file of the split's position is gone, so its next records are new.
     Restarted(SplitHandle),
-    Fatal(String),
+    Fatal(ProblemKind, String),
 }
 
 /// The reading thread's end. Its methods block while the task is behind, and return `false` once it has closed.
@@ -140,7 +142,7 @@ impl<P: Send + 'static> Feed<P> {
                     out.finished(split);
                 }
                 Event::Restarted(split) => out.restarted(split),
-                Event::Fatal(message) => self.health.fatal(&message),
+                Event::Fatal(kind, message) => self.health.fatal_of(kind, &message),
             }
         }
         if self.live && !self.warned && self.records > 0 {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use squall::{HealthReporter, SpoutWaker};
+use squall::{HealthReporter, ProblemKind, SpoutWaker};
 
 use super::lag::Lag;
 use super::listing;
@@ -29,8 +29,8 @@ impl Lister {
             let problem = self.list().err();
             match &problem {
                 _ if problem == reported => {}
-                Some(problem) if self.follow => self.health.problem(problem),
-                Some(problem) => self.health.fatal(problem),
+                Some(problem) if self.follow => self.health.problem_of(ProblemKind::Local, problem),
+                Some(problem) => self.health.fatal_of(ProblemKind::Local, problem),
                 None => self.health.clear(),
             }
             reported = problem;

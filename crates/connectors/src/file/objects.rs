@@ -73,7 +73,7 @@ fn identify(name: &str) -> Result<Option<(File, Object)>, Fault> {
     match File::open(name).and_then(identify) {
         Ok(found) => Ok(Some(found)),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(None),
-        Err(error) => Err(Fault::setup(format!("cannot read {name}: {error}"))),
+        Err(error) => Err(Fault::invalid(format!("cannot read {name}: {error}"))),
     }
 }
 
@@ -91,7 +91,7 @@ impl Origin for LocalFiles {
     }
 
     async fn list(&self) -> Result<Vec<Object>, Fault> {
-        let names = listing::list(&self.0).map_err(Fault::setup)?;
+        let names = listing::list(&self.0).map_err(Fault::invalid)?;
         names.iter().filter_map(|name| identify(name).map(|found| Some(found?.1)).transpose()).collect()
     }
 
@@ -109,7 +109,7 @@ pub(crate) struct LocalFolder(pub PathBuf);
 
 fn fault(path: &Path, error: &io::Error) -> Fault {
     let error = io_error(path, error);
-    Fault { message: error.to_string(), is_setup: error.is_fatal() }
+    Fault { is_setup: error.is_fatal(), ..Fault::local(error.to_string()) }
 }
 
 fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -148,7 +148,7 @@ impl Target for LocalFolder {
         let path = self.0.join(name);
         fs::read(&path)
             .map(Bytes::from)
-            .map_err(|error| Fault::outage(format!("cannot read {}: {error}", path.display())))
+            .map_err(|error| Fault::local(format!("cannot read {}: {error}", path.display())))
     }
 
     async fn names(&self, folder: &str) -> Result<Vec<String>, Fault> {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use squall::SinkError;
+use squall::{ProblemKind, SinkError};
 
 use super::identity::parent;
 
@@ -156,5 +156,6 @@ pub(super) fn io_error(path: &Path, error: &io::Error) -> SinkError {
         _ => ("", false),
     };
     let error = io::Error::other(format!("cannot write {}: {error}{help}", path.display()));
-    if is_fatal { SinkError::fatal(error) } else { SinkError::retry(error) }
+    let error = if is_fatal { SinkError::fatal(error) } else { SinkError::retry(error) };
+    error.with_kind(ProblemKind::Local)
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
-use squall::{HealthReporter, RecordBatch, SplitHandle};
+use squall::{HealthReporter, ProblemKind, RecordBatch, SplitHandle};
 
 use super::feed::{Event, Sender};
 use super::identity::{Locator, Position};
@@ -94,7 +94,7 @@ impl Reading {
             let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0));
             if problem != reported.as_ref() {
                 match problem {
-                    Some(problem) => self.health.problem(problem),
+                    Some(problem) => self.health.problem_of(ProblemKind::Local, problem),
                     None => self.health.clear(),
                 }
                 reported = problem.cloned();
@@ -199,7 +199,7 @@ impl Reading {
             Ok(Outcome::Chunk(chunk)) => {
                 // Only other options make the chunk readable. The saved position stays before it.
                 if let Err(error) = self.shared.decoder.prepare_chunk(&chunk) {
-                    return self.send(Event::Fatal(error.message)).and(Err(Stop));
+                    return self.send(Event::Fatal(ProblemKind::Local, error.message)).and(Err(Stop));
                 }
                 // A checkpoint inside the chunk saves the position before it, which must show the unread data.
                 self.move_to(split, position.before_chunk(&split.sent))?;
@@ -229,7 +229,7 @@ impl Reading {
                 split.failure = Some((error, Instant::now() + RETRY));
                 self.send(Event::Behind(handle)).map(|()| false)
             }
-            Err(error) => self.send(Event::Fatal(error)).and(Err(Stop)),
+            Err(error) => self.send(Event::Fatal(ProblemKind::Local, error)).and(Err(Stop)),
         }
     }
 }

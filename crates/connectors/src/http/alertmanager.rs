@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request};
+use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request, refused};
 use super::template::text;
 use crate::columns::{check_fields, find_column};
 use crate::connector::{OptionError, SinkConnector};
@@ -213,13 +213,13 @@ async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, health: HealthRepor
         for alerts in Vec::from_iter(sent.values().map(|(alert, _)| alert)).chunks(BATCH) {
             problem = match deliver(endpoint, alerts).await {
                 Ok(Answer::Accepted) => continue,
-                Ok(Answer::Refused(refusal)) => Some(refusal.reason),
-                Err(error) => Some(error.to_string()),
+                Ok(Answer::Refused(refusal)) => Some(refused(refusal.reason)),
+                Err(error) => Some(error),
             };
             break;
         }
         match &problem {
-            Some(problem) => health.problem(problem),
+            Some(problem) => health.problem_of(problem.kind().clone(), &problem.to_string()),
             None if has_failed => health.clear(),
             None => {}
         }
@@ -249,7 +249,7 @@ impl Sink for AlertmanagerSink {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
-        self.health = Some(context.health());
+        self.health.insert(context.health()).await_proof();
         self.request_health = Some(context.health());
         Ok(())
     }
@@ -295,7 +295,12 @@ impl Sink for AlertmanagerSink {
                 alerts.push(alert);
             }
             let count = alerts.len();
-            match deliver(endpoint, &alerts).await? {
+            let answer = deliver(endpoint, &alerts).await?;
+            if let (Answer::Accepted, Some(health)) = (&answer, &self.health) {
+                health.prove();
+            }
+
+            match answer {
                 Answer::Accepted => self.queue.drain(..count).for_each(|(_, alert)| {
                     // Repeating an end in the server's future would make the alert fire again.
                     let alert = server_time(endpoint).and_then(|time| alert.ended_by(time)).unwrap_or(alert);
@@ -308,7 +313,7 @@ impl Sink for AlertmanagerSink {
                 Answer::Refused(refusal) => {
                     // An empty list is always valid, so its refusal shows that the alert is not at fault.
                     if let Answer::Refused(Refusal { reason, .. }) = post(endpoint, &[]).await? {
-                        return Err(SinkError::retry(format!("{reason}; check that `url` is an Alertmanager's")));
+                        return Err(refused(format!("{reason}; check that `url` is an Alertmanager's")));
                     }
                     self.refused.extend(self.queue.pop_front().map(|(row, _)| (row, refusal.reason)));
                 }

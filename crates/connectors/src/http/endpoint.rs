@@ -11,12 +11,13 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
 use reqwest::{Body, Certificate, Client, ClientBuilder, Method, StatusCode, Url, redirect};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{HealthReporter, Secret, SinkError};
+use squall::{HealthReporter, ProblemKind, Secret, SinkError};
 use tokio::time::Instant;
 
 use super::response::{Outcome, ResponseCheck};
 use super::upload::{self, Limit};
 use crate::connector::OptionError;
+use crate::outage::{Fault, request_kind, unreachable_url};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait that `Retry-After` can cause.
@@ -70,14 +71,23 @@ impl EndpointOptions {
 
     /// Creates the client. It does not connect yet.
     pub(super) fn open(&self) -> Result<Endpoint, SinkError> {
-        let url = self.parse_url().map_err(SinkError::fatal)?;
-        let headers = resolve_headers(&self.headers).map_err(SinkError::fatal)?;
+        let url = self.parse_url().map_err(invalid)?;
+        let headers = resolve_headers(&self.headers).map_err(invalid)?;
         let secrets = secrets(&url, &headers);
-        let builder = client(&url, headers, self.ca_file.as_deref()).map_err(SinkError::fatal)?;
-        let client = builder.build().map_err(SinkError::fatal)?;
+        let builder = client(&url, headers, self.ca_file.as_deref()).map_err(invalid)?;
+        let client = builder.build().map_err(invalid)?;
         let limit = Limit::new(self.timeout.unwrap_or(DEFAULT_TIMEOUT));
         Ok(Endpoint { client, url, secrets, limit, not_before: None, server_time: None, health: None })
     }
+}
+
+fn invalid(error: impl Into<squall::Failure>) -> SinkError {
+    SinkError::fatal(error).with_kind(ProblemKind::Local)
+}
+
+/// Returns the error for a request that the server has answered, and that must be sent again.
+pub(super) fn refused(message: String) -> SinkError {
+    Fault::outage(message).into_retry()
 }
 
 /// Configures a client that sends `headers` to `url`.
@@ -221,7 +231,7 @@ impl Endpoint {
         };
         let answer_row = |(status, item): (StatusCode, String)| {
             let reason = || describe(&format!("a row has the status {status}"), item.as_bytes());
-            match self.answer(status, &[]).map_err(|_| SinkError::retry(reason()))? {
+            match self.answer(status, &[]).map_err(|_| refused(reason()))? {
                 Answer::Accepted => Ok(Answer::Accepted),
                 Answer::Refused(refusal) => Ok(Answer::Refused(Refusal { reason: reason(), ..refusal })),
             }
@@ -234,7 +244,7 @@ impl Endpoint {
                 Ok(Checked::Whole(Answer::Refused(Refusal { reason, is_certain: false })))
             }
             Ok(Outcome::Items(items)) => Ok(Checked::ByRow(items.into_iter().map(answer_row).collect())),
-            Err(cause) => Err(SinkError::retry(describe(&cause, &body) + "; check the sink's url and options")),
+            Err(cause) => Err(refused(describe(&cause, &body) + "; check the sink's url and options")),
         }
     }
 
@@ -249,17 +259,31 @@ impl Endpoint {
         if let Some(key) = request.idempotency_key {
             builder = builder.header("Idempotency-Key", key);
         }
-        let failed = |error| SinkError::retry(format!("cannot send to {host}: {}", root_cause(&error)));
         let size = request.body.len();
         let (pieces, progress) = upload::track(request.body);
         let response = builder.header(CONTENT_LENGTH, size).body(Body::wrap_stream(pieces)).send();
 
-        let stalled = |time| format!("cannot send to {host}: no progress for {}", squall::duration::format(time));
-        let report = |time| _ = self.health.as_ref().inspect(|health| health.problem(&stalled(time)));
-        let response = self.limit.run(size, progress, response, report).await;
+        let stalled = |time| {
+            // Only an open connection takes a part of the body.
+            let kind = if progress.left() == size { unreachable_url(&self.url) } else { ProblemKind::Silent };
+            Fault::new(kind, format!("cannot send to {host}: no progress for {}", squall::duration::format(time)))
+        };
+        let report = |time| {
+            if let Some(health) = &self.health {
+                stalled(time).report(health);
+            }
+        };
+        let response = self.limit.run(size, progress.clone(), response, report).await;
         self.health.as_ref().inspect(|health| health.clear());
 
-        let mut response = response.map_err(|time| SinkError::retry(stalled(time)))?.map_err(failed)?;
+        let mut response = match response {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => {
+                let message = format!("cannot send to {host}: {}", root_cause(&error));
+                return Err(Fault::new(request_kind(&error, &self.url), message).into_retry());
+            }
+            Err(time) => return Err(stalled(time).into_retry()),
+        };
         let status = response.status();
         self.server_time =
             response.headers().get(DATE).and_then(|it| httpdate::parse_http_date(it.to_str().ok()?).ok());
@@ -286,11 +310,9 @@ impl Endpoint {
                 let reason = format!("{host} answered {status}: {:?}", excerpt(body, &self.secrets));
                 Ok(Answer::Refused(Refusal { reason, is_certain: matches!(status.as_u16(), 409 | 413) }))
             }
-            408 | 425 | 429 | 500.. => Err(SinkError::retry(format!("{host} answered {status}"))),
+            408 | 425 | 429 | 500.. => Err(refused(format!("{host} answered {status}"))),
             // Such a body often repeats the URL's path.
-            _ => Err(SinkError::retry(format!(
-                "{host} answered {status}; check the sink's url, headers and content type"
-            ))),
+            _ => Err(refused(format!("{host} answered {status}; check the sink's url, headers and content type"))),
         }
     }
 }

@@ -15,7 +15,7 @@ use squall_formats::{EncodeOptions, Encoder, write_json};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::endpoint::{Answer, Checked, Endpoint, EndpointOptions, Refusal, Request};
+use super::endpoint::{Answer, Checked, Endpoint, EndpointOptions, Refusal, Request, refused};
 use super::refusals::{Refusals, Verdict};
 use super::response::ResponseCheck;
 use super::template::{Template, is_json_lines};
@@ -290,6 +290,10 @@ impl HttpSink {
     /// Handles the final answer for some rows. Fails while rows are held.
     fn handle_answer(&mut self, mut rows: Vec<Encoded>, is_last_try: bool, answer: Answer) -> Result<(), SinkError> {
         let Answer::Refused(Refusal { reason, is_certain }) = answer else {
+            if let Some(health) = &self.health {
+                health.prove();
+            }
+
             let verdict = self.refusals.accepted();
             self.judge_suspects(verdict, true);
             return Ok(());
@@ -312,7 +316,7 @@ impl HttpSink {
     }
 
     fn holding(&self, reason: &str) -> SinkError {
-        SinkError::retry(format!(
+        refused(format!(
             "the last {} rows were all refused, so rows are held: {reason}; fix the server or the sink's options, or \
              set `max_hold = \"0s\"` if the rows are at fault",
             self.refusals.run()
@@ -343,7 +347,8 @@ impl Sink for HttpSink {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
-        self.health = Some(context.health());
+        // An endpoint has no request that is known to be harmless.
+        self.health.insert(context.health()).await_proof();
         Ok(())
     }
 

@@ -14,7 +14,15 @@ const PIECE: usize = 8 << 10;
 const MAX_PATIENCE: u32 = 32;
 
 /// The time at which the connection last took a piece of a body, and the number of bytes that are left.
+#[derive(Clone)]
 pub(super) struct Progress(watch::Receiver<(Instant, usize)>);
+
+impl Progress {
+    /// Returns the number of bytes that no connection has taken yet.
+    pub fn left(&self) -> usize {
+        self.0.borrow().1
+    }
+}
 
 /// Returns the pieces of a body, and their progress.
 pub(super) fn track(body: Bytes) -> (impl Stream<Item = Result<Bytes, Infallible>>, Progress) {

@@ -14,8 +14,8 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
-use squall::HealthReporter;
 use squall::metrics::Counter;
+use squall::{HealthReporter, ProblemKind};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -63,7 +63,9 @@ impl Server {
     pub async fn run(self, listener: std::net::TcpListener, mut stop: Stop) {
         let listener = match TcpListener::from_std(listener) {
             Ok(listener) => listener,
-            Err(error) => return self.health.fatal(&format!("cannot accept connections: {error}")),
+            Err(error) => {
+                return self.health.fatal_of(ProblemKind::Local, &format!("cannot accept connections: {error}"));
+            }
         };
         let (server, mut connections) = (Arc::new(self), JoinSet::new());
         let (closing, closed) = watch::channel(());
@@ -77,7 +79,7 @@ impl Server {
                         connections.spawn(server.clone().connection(stream, closed.clone()));
                     }
                     Err(error) => {
-                        server.health.problem(&format!("cannot accept connections: {error}"));
+                        server.health.problem_of(ProblemKind::Local, &format!("cannot accept connections: {error}"));
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
                 },

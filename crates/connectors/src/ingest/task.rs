@@ -9,7 +9,9 @@ use crossbeam_channel::Receiver;
 use hyper::StatusCode;
 use serde::Serialize;
 use squall::metrics::Text;
-use squall::{Discovery, Logger, Next, RecordBatch, Source, SourceCollector, Split, SplitHandle, SpoutContext};
+use squall::{
+    Discovery, Logger, Next, ProblemKind, RecordBatch, Source, SourceCollector, Split, SplitHandle, SpoutContext,
+};
 use squall_formats::{Decoder, Reader, Step};
 use squall_types::lock;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -112,7 +114,18 @@ impl Source for Ingest {
     /// Starts to listen. The runtime retries this, for example until the previous version has released the port.
     fn assign(&mut self, split: SplitHandle, _: &str, _: u64) -> squall::Result {
         let address = self.options.address()?;
-        let listener = TcpListener::bind(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let health = &self.unassigned.as_ref().ok_or("the source is not open")?.server.health;
+        let listener = match TcpListener::bind(address) {
+            Ok(listener) => listener,
+            Err(error) => {
+                // The runtime's own report of this error has no kind.
+                let cause = format!("cannot listen on {address}: {error}");
+                health.problem_of(ProblemKind::Local, &cause);
+                return Err(cause.into());
+            }
+        };
+        health.clear();
+
         listener.set_nonblocking(true)?;
         let url = format!("{}://{}", if self.options.tls.is_some() { "https" } else { "http" }, listener.local_addr()?);
         let Unassigned { server, deliveries, sender, logger } =

@@ -123,7 +123,7 @@ impl ClientOptions {
             link.use_tokens_of(sasl);
         }
         let client = self.config(settings).and_then(|config| config.create_with_context(link).map_err(describe));
-        client.map_err(|cause| Fault::setup(format!("cannot create a Kafka client for {}: {cause}", self.brokers)))
+        client.map_err(|cause| Fault::invalid(format!("cannot create a Kafka client for {}: {cause}", self.brokers)))
     }
 
     /// Creates a client for the connector's own requests. `settings` override the user's properties.

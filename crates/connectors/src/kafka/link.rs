@@ -16,15 +16,37 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::ProducerContext;
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
+use squall::ProblemKind;
 use squall_types::lock;
 use tokio::sync::Notify;
 
 use super::oauth;
 use super::sasl::Sasl;
-use crate::outage::{Fault, SLOW};
+use crate::outage::{Fault, SLOW, unreachable};
 
 /// The ID that brokers before Kafka 2.8 give to every topic.
 const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+/// The port of a bootstrap broker that has none.
+const DEFAULT_PORT: u16 = 9092;
+
+/// Returns the kind of a failed request. Brokers send the positive codes, and the others are librdkafka's own.
+pub(super) fn kind_of(code: Option<RDKafkaErrorCode>) -> ProblemKind {
+    use RDKafkaErrorCode as Code;
+    match code {
+        Some(
+            Code::Authentication
+            | Code::SSL
+            | Code::UnknownTopic
+            | Code::UnknownPartition
+            | Code::Fenced
+            | Code::BadCompression
+            | Code::BadMessage
+            | Code::WaitingForCoordinator,
+        ) => ProblemKind::Refused,
+        Some(code) if (code as i32) > 0 => ProblemKind::Refused,
+        _ => ProblemKind::Silent,
+    }
+}
 
 /// The state that a client's callbacks share with its owner.
 #[derive(Clone)]
@@ -215,11 +237,24 @@ impl Link {
             return Fault { is_setup: fault.is_setup && !self.0.has_connected.load(Ordering::Relaxed), ..fault };
         }
         let Some((code, cause)) = lock(&self.0.cause).clone() else {
-            return Fault::outage(format!("Kafka at {brokers} has not answered; check the brokers and the network"));
+            let message = format!("Kafka at {brokers} has not answered; check the brokers and the network");
+            return Fault::new(self.unreachable_kind(), message);
         };
         let is_refusal = matches!(code, RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SSL);
         let is_setup = is_refusal && !self.0.has_connected.load(Ordering::Relaxed);
-        Fault { message: format!("cannot connect to Kafka at {brokers}: {cause}"), is_setup }
+        let kind = if is_refusal { ProblemKind::Refused } else { self.unreachable_kind() };
+        Fault { is_setup, ..Fault::new(kind, format!("cannot connect to Kafka at {brokers}: {cause}")) }
+    }
+
+    /// Returns the kind for brokers that do not answer, with the first bootstrap address.
+    ///
+    /// librdkafka's codes tell neither which broker has failed, nor whether its connection was open.
+    pub(super) fn unreachable_kind(&self) -> ProblemKind {
+        let first = self.0.brokers.split(',').next().unwrap_or_default().trim();
+        match first.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
+            Some((host, port)) => unreachable(host, port),
+            None => unreachable(first, DEFAULT_PORT),
+        }
     }
 
     /// Describes a failed request about a topic.

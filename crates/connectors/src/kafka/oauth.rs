@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::sasl::Sasl;
 use crate::http::endpoint::{client, host_and_port, root_cause};
-use crate::outage::Fault;
+use crate::outage::{Fault, is_untrusted, request_kind};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
@@ -25,13 +25,13 @@ fn escape(text: &str) -> String {
 
 /// Requests a token. Blocks, and reads the secrets again each time.
 pub(super) fn fetch(sasl: &Sasl) -> Result<OAuthToken, Fault> {
-    let url = sasl.token_url().ok_or_else(|| Fault::setup("`token_url` is not a valid URL".to_owned()))?;
+    let url = sasl.token_url().ok_or_else(|| Fault::invalid("`token_url` is not a valid URL"))?;
     let (asked_at, server) = (SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), host_and_port(&url));
     let fetch = || -> Result<OAuthToken, Fault> {
-        let resolve = |secret: &squall::Secret| secret.resolve().map_err(|error| Fault::setup(error.to_string()));
+        let resolve = |secret: &squall::Secret| secret.resolve().map_err(Fault::invalid);
         let (id, secret) = (resolve(&sasl.username)?, resolve(&sasl.password)?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Fault::outage(error.to_string()))?;
+        let runtime = runtime.map_err(|error| Fault::local(error.to_string()))?;
         let answer = runtime.block_on(request(sasl, url, &id, &secret));
         // Dropping the runtime would wait for a name lookup that hangs.
         runtime.shutdown_background();
@@ -43,17 +43,22 @@ pub(super) fn fetch(sasl: &Sasl) -> Result<OAuthToken, Fault> {
 
 /// Returns the status and the body of the answer.
 async fn request(sasl: &Sasl, url: Url, id: &str, secret: &str) -> Result<(u16, Vec<u8>), Fault> {
-    let builder = client(&url, HeaderMap::new(), sasl.token_ca_file.as_deref()).map_err(Fault::setup)?;
-    let client = builder.timeout(TIMEOUT).build().map_err(|error| Fault::setup(root_cause(&error)))?;
+    let builder = client(&url, HeaderMap::new(), sasl.token_ca_file.as_deref()).map_err(Fault::invalid)?;
+    let client = builder
+        .connect_timeout(TIMEOUT * 9 / 10)
+        .timeout(TIMEOUT)
+        .build()
+        .map_err(|error| Fault::invalid(root_cause(&error)))?;
     let mut form = "grant_type=client_credentials".to_owned();
     for (name, value) in [("scope", &sasl.scope), ("audience", &sasl.audience)] {
         form.extend(value.iter().map(|value| format!("&{name}={}", escape(value))));
     }
     let failed = |error: reqwest::Error| match root_cause(&error) {
-        cause if cause.contains("invalid peer certificate") => Fault::setup(format!("{cause}; check `token_ca_file`")),
-        cause => Fault::outage(cause),
+        cause if is_untrusted(&error) => Fault::setup(format!("{cause}; check `token_ca_file`")),
+        cause => Fault::new(request_kind(&error, &url), cause),
     };
-    let request = client.post(url).basic_auth(escape(id), Some(escape(secret))).header(ACCEPT, "application/json");
+    let request =
+        client.post(url.clone()).basic_auth(escape(id), Some(escape(secret))).header(ACCEPT, "application/json");
     let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
     let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
     while let Some(chunk) = response.chunk().await.map_err(failed)? {

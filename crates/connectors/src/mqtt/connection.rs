@@ -18,8 +18,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::packet::{Accepted, Incoming, Login, Outgoing, unexpected};
 use super::{ClientOptions, Protocol, Tls};
-use crate::broker::{resolve, split_address};
-use crate::outage::Fault;
+use crate::broker::{Watch, resolve, split_address};
+use crate::outage::{Fault, is_tls_error, unreachable};
 
 const KEEP_ALIVE_SECONDS: u16 = 60;
 const READ_BYTES: usize = 64 << 10;
@@ -63,10 +63,13 @@ pub(super) async fn connect(
 }
 
 async fn open(options: &ClientOptions) -> Result<(ReadHalf, WriteHalf), Fault> {
-    let invalid = || Fault::setup("`broker` is not a valid HOST:PORT".to_owned());
+    let invalid = || Fault::invalid("`broker` is not a valid HOST:PORT");
     let (host, port) = split_address(&options.broker).ok_or_else(invalid)?;
     let config = options.tls.as_ref().map(Tls::config).transpose()?;
-    let socket = TcpStream::connect((host, port)).await.map_err(failed)?;
+
+    let unreachable = unreachable(host, port);
+    let socket = Watch::reach(&unreachable, TcpStream::connect((host, port))).await?;
+    let socket = socket.map_err(|error| Fault::new(unreachable, error.to_string()))?;
     socket.set_nodelay(true).map_err(failed)?;
     let Some(config) = config else {
         let (reader, writer) = socket.into_split();
@@ -79,17 +82,17 @@ async fn open(options: &ClientOptions) -> Result<(ReadHalf, WriteHalf), Fault> {
 }
 
 fn failed(error: io::Error) -> Fault {
-    Fault { message: error.to_string(), is_setup: crate::tls::client::is_tls_error(&error) }
+    if is_tls_error(&error) { Fault::setup(error.to_string()) } else { Fault::silent(error.to_string()) }
 }
 
 fn closed() -> Fault {
     let causes = "it may have stopped, or another client may use the same `client_id`";
-    Fault::outage(format!("the broker closed the connection; {causes}"))
+    Fault::silent(format!("the broker closed the connection; {causes}"))
 }
 
 fn encode<'a>(protocol: Protocol, packets: impl IntoIterator<Item = Outgoing<'a>>) -> Result<Bytes, Fault> {
     let mut bytes = BytesMut::new();
-    packets.into_iter().try_for_each(|packet| protocol.encode(packet, &mut bytes)).map_err(Fault::setup)?;
+    packets.into_iter().try_for_each(|packet| protocol.encode(packet, &mut bytes)).map_err(Fault::invalid)?;
     Ok(bytes.freeze())
 }
 

@@ -153,7 +153,7 @@ fn refused(reason: impl std::fmt::Debug, is_login: bool, is_temporary: bool) -> 
         true => format!("authentication failed ({reason:?}); check `username`, `password` and `client_id`"),
         false => format!("the broker refused the connection ({reason:?})"),
     };
-    Fault { message, is_setup: !is_temporary }
+    Fault { is_setup: !is_temporary, ..Fault::outage(message) }
 }
 
 fn to_v4(packet: Outgoing<'_>) -> v4::Packet {

@@ -104,7 +104,10 @@ async fn get_or_create_consumer(
             ConsumerErrorKind::JetStream(error) => error.code() == 400,
             kind => kind == ConsumerErrorKind::InvalidConsumerType,
         };
-        Fault { message: format!("cannot use the consumer `{name}` of the stream `{stream}`: {error}"), is_setup }
+        Fault {
+            is_setup,
+            ..Fault::outage(format!("cannot use the consumer `{name}` of the stream `{stream}`: {error}"))
+        }
     })?;
     let found = &consumer.cached_info().config;
     let flaw = if found.ack_policy != AckPolicy::Explicit {

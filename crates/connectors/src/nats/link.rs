@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
+use squall::ProblemKind;
 use tokio::sync::watch;
 
 use super::ClientOptions;
-use crate::broker::resolve;
-use crate::outage::Fault;
+use crate::broker::{Watch, resolve, split_address};
+use crate::outage::{Fault, connect_kind, is_tls_error, unreachable};
 
 /// The client closes the connection after a few unanswered pings.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -56,7 +57,12 @@ impl Link {
             // This ends the client's task soon after the link is dropped. The first attempts count too.
             .max_reconnects(servers.len())
             .connect(servers);
-        let client = Box::pin(connect).await.map_err(|error| refused(&error))?;
+
+        // The client tries every server, and does not tell which one an error is from.
+        let (host, port) = options.addresses().find_map(split_address).unwrap_or_default();
+        let unreachable = unreachable(host, port);
+        let client = Watch::reach(&unreachable, Box::pin(connect)).await?;
+        let client = client.map_err(|error| not_connected(&error, unreachable))?;
         Ok(Self { client, fault, stream_info_denied, dropped })
     }
 
@@ -105,19 +111,26 @@ fn login(options: &ClientOptions) -> Result<ConnectOptions, Fault> {
         login = login.nkey(resolve(seed)?);
     }
     if let Some(credentials) = &options.credentials {
-        let invalid = |_| Fault::setup("`credentials` does not hold a user's JWT and NKey seed".to_owned());
+        let invalid = |_| Fault::invalid("`credentials` does not hold a user's JWT and NKey seed");
         login = login.credentials(&resolve(credentials)?).map_err(invalid)?;
     }
     Ok(login)
 }
 
-fn refused(error: &ConnectError) -> Fault {
+fn not_connected(error: &ConnectError, unreachable: ProblemKind) -> Fault {
     match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
             Fault::setup("authentication failed; check the credentials".to_owned())
         }
-        ConnectErrorKind::TimedOut => Fault::outage("the server has not answered".to_owned()),
-        _ => Fault { message: error.to_string(), is_setup: crate::tls::client::is_tls_error(error) },
+        ConnectErrorKind::TimedOut => Fault::new(unreachable, "the server has not answered".to_owned()),
+        _ if is_tls_error(error) => Fault::setup(error.to_string()),
+        ConnectErrorKind::Dns => Fault::new(unreachable, error.to_string()),
+        // The client also gives this kind, without an I/O error, to a connection that ends during the handshake.
+        ConnectErrorKind::Io if error.source().is_some_and(<dyn Error>::is::<std::io::Error>) => {
+            Fault::new(connect_kind(error, unreachable), error.to_string())
+        }
+        ConnectErrorKind::Tls => Fault::outage(error.to_string()),
+        _ => Fault::silent(error.to_string()),
     }
 }
 
@@ -133,9 +146,10 @@ fn fault_of(event: &Event) -> Option<Fault> {
 }
 
 pub(super) fn closed() -> Fault {
-    Fault::outage("the connection was lost".to_owned())
+    Fault::silent("the connection was lost".to_owned())
 }
 
+/// Describes a request that the server has refused. [`Link::guard`] and [`Watch`] find the connections that fail.
 pub(super) fn failed(error: impl Error) -> Fault {
     Fault::outage(error.to_string())
 }

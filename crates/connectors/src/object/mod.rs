@@ -19,7 +19,7 @@ use bytes::Bytes;
 pub use layout::{Partition, Period};
 pub(crate) use sink::SinkSettings;
 pub(crate) use source::{SourceFactory, check_decoding};
-use squall::{HealthReporter, StagingArea};
+use squall::{HealthReporter, ProblemKind, StagingArea};
 
 use crate::outage::Fault;
 
@@ -57,6 +57,8 @@ impl Content<()> {
 pub(crate) trait Origin: Clone + Send + Sync + 'static {
     /// Whether opening an object downloads it, and is therefore worth beginning early.
     const DOWNLOADS: bool = false;
+    /// The kind of the problem if objects are missing or damaged.
+    const INPUT_PROBLEM: ProblemKind = ProblemKind::Local;
 
     /// Returns a copy with its own connections, which reports slow requests to `health`.
     fn reporting_to(&self, health: HealthReporter) -> Self;

@@ -178,10 +178,10 @@ impl<O: Origin> Reading<O> {
             Err(error) if self.follow => {
                 (splits[index].records, splits[index].failure) = (None, Some((error, Instant::now() + RETRY_DAMAGED)));
             }
-            Err(error) => return self.send(Event::Fatal(error)).and(Err(Stop)),
+            Err(error) => return self.send(Event::Fatal(O::INPUT_PROBLEM, error)).and(Err(Stop)),
         }
         match splits.iter().find_map(|split| split.failure.as_ref()) {
-            Some((problem, _)) => self.health.problem(problem),
+            Some((problem, _)) => self.health.problem_of(O::INPUT_PROBLEM, problem),
             None => self.health.clear(),
         }
         Ok(())

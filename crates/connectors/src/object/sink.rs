@@ -118,7 +118,7 @@ impl<T: Target> Output<T> {
     /// Converts the result of a request. A wrong setup ends a local run, while a cluster retries until it is fixed.
     pub(super) fn check<V>(&self, result: Result<V, Fault>) -> Result<V, SinkError> {
         report_open(self.health.as_ref(), result.as_ref().map(drop).map_err(Fault::clone))?;
-        result.map_err(|fault| SinkError::retry(fault.message))
+        result.map_err(Fault::into_retry)
     }
 
     /// Returns the output for staged rows, because an update may have changed the location.

@@ -193,23 +193,19 @@ fn spawn<F: Future<Output = ()>>(
                 _ = stop.changed() => {}
             }
         }),
-        Err(error) => health.fatal(&format!("cannot create the source's async runtime: {error}")),
+        Err(error) => Fault::invalid(format!("cannot create the source's async runtime: {error}")).report(&health),
     };
     thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
 /// Reports a failed request, and waits for `delay`. A wrong setup ends a local run.
 pub(super) async fn report(health: &HealthReporter, fault: &Fault, delay: Duration) {
-    if fault.is_setup {
-        health.fatal(&fault.message);
-    } else {
-        health.problem(&fault.message);
-    }
+    fault.report(health);
     tokio::time::sleep(delay).await;
 }
 
-async fn keep_listing(
-    origin: impl Origin,
+async fn keep_listing<O: Origin>(
+    origin: O,
     follow: Option<Duration>,
     (listing, lag): (Listing, Lag),
     health: HealthReporter,
@@ -219,7 +215,9 @@ async fn keep_listing(
     loop {
         let began = Instant::now();
         let fault = match origin.list().await {
-            Ok(objects) if objects.is_empty() && follow.is_none() => Fault::setup(origin.no_match()),
+            Ok(objects) if objects.is_empty() && follow.is_none() => {
+                Fault { kind: O::INPUT_PROBLEM, ..Fault::setup(origin.no_match()) }
+            }
             Ok(objects) => {
                 listing.set(objects, &lag);
                 backoff.reset();

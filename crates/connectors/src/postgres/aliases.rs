@@ -12,6 +12,7 @@ use super::blocked::Place;
 use super::output::Output;
 use super::session::Session;
 use super::write::{Request, Writer, end_attempt, identify};
+use crate::outage::Fault;
 
 /// The reason why a deletion is not needed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +42,8 @@ pub(super) async fn find(
             let mut start = 0;
             let mut number = 0;
             while let Some(staged) = output.part(number).await? {
-                let (writer, values) = session.sink(*member).plan(table, staged).map_err(SinkError::retry)?;
+                let (writer, values) =
+                    session.sink(*member).plan(table, staged).map_err(|cause| Fault::outage(cause).into_retry())?;
                 let rows: Vec<_> = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some())).collect();
 
                 let mut indexes = writer.last_by_key(&rows);

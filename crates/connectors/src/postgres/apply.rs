@@ -20,6 +20,7 @@ use super::output::Output;
 use super::partitions;
 use super::session::Session;
 use super::write::{Request, Writer, end_attempt, execute, row_bytes};
+use crate::outage::Fault;
 
 /// An output in parts is sent in statements of about this size. The client makes three copies of a statement, and keeps
 /// their buffers.
@@ -252,7 +253,8 @@ impl<'a> Attempt<'a> {
         while !self.is_full()
             && let Some(staged) = output.part(number).await?
         {
-            let (writer, values) = self.session.sink(member).plan(table, staged).map_err(SinkError::retry)?;
+            let (writer, values) =
+                self.session.sink(member).plan(table, staged).map_err(|cause| Fault::outage(cause).into_retry())?;
             let rows = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some())).collect();
             let part = Part { member, start, writer: Arc::new(writer), rows };
 

@@ -20,6 +20,7 @@ use super::session::Session;
 use super::stale::Comparison;
 use super::write::BEGIN;
 use crate::marker::{Marker, StagedRows};
+use crate::outage::Fault;
 use crate::ownership::Ownership;
 
 /// The time for which a row waits for the transaction of another task, where the wait has a limit.
@@ -236,5 +237,5 @@ pub(super) fn waits_for_other_task(reason: &str) -> String {
 
 /// Fails if a later owner of the task has written. The rows are then held, so their sources do not advance.
 pub(super) fn check_ownership(ownership: Option<&Ownership>) -> Result<(), SinkError> {
-    ownership.map_or(Ok(()), Ownership::check).map_err(|fault| SinkError::retry(fault.message))
+    ownership.map_or(Ok(()), Ownership::check).map_err(Fault::into_retry)
 }

@@ -3,14 +3,14 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use squall::Secret;
-use tokio_postgres::config::SslMode;
+use squall::{ProblemKind, Secret};
+use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::url::{Role, Url};
-use crate::outage::Fault;
+use crate::outage::{Fault, connect_kind, is_tls_error};
 
 /// Makes the server end a transaction whose client has vanished, because its locks would block the task's successor.
 /// Keepalives cover a client that vanishes in the middle of a statement. A transaction with a marker needs neither,
@@ -31,8 +31,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Resolves the secrets and connects. They are read again each time, so a changed password file takes effect.
     pub(super) async fn open(url: &Secret, password: Option<&Secret>) -> Result<Self, Fault> {
-        let resolve = |secret: &Secret| secret.resolve().map_err(|error| Fault::setup(error.to_string()));
-        let url = Url::parse(&resolve(url)?).map_err(|error| Fault::setup(format!("invalid `url`: {error}")))?;
+        let resolve = |secret: &Secret| secret.resolve().map_err(Fault::invalid);
+        let url = Url::parse(&resolve(url)?).map_err(|error| Fault::invalid(format!("invalid `url`: {error}")))?;
         let password = password.map(resolve).transpose()?;
         let mut faults = Vec::new();
         for (mut config, role) in url.attempts() {
@@ -49,7 +49,8 @@ impl Connection {
         // The library's timeout covers only the TCP handshake with each host.
         let per_host = config.get_connect_timeout().copied().unwrap_or(Duration::MAX);
         let limit = per_host.saturating_mul(config.get_hosts().len() as u32 + 1);
-        let tls = url.tls.connector().map_err(Fault::setup)?;
+        let tls = url.tls.connector().map_err(Fault::invalid)?;
+        let unreachable = unreachable(&config);
         let connect = async {
             let (client, driver) = match config.connect(tls.clone()).await {
                 Err(error) if config.get_ssl_mode() == SslMode::Prefer && is_tls_refused(&error) => {
@@ -70,10 +71,43 @@ impl Connection {
             Ok(Ok((connection, found))) if found == role => Ok(connection),
             Ok(Ok(_)) if role == Some(Role::Primary) => Err(Fault::outage("the server is a standby".to_owned())),
             Ok(Ok(_)) => Err(Fault::outage("the server is not a standby".to_owned())),
-            Ok(Err(error)) => Err(Fault { message: describe(&error), is_setup: is_setup(&error) }),
-            Err(_) => Err(Fault::outage(format!("no answer within {} s", limit.as_secs()))),
+            Ok(Err(error)) if has_io_cause(&error) => {
+                Err(Fault { kind: connect_kind(&error, unreachable), ..fault(&error) })
+            }
+            Ok(Err(error)) => Err(fault(&error)),
+            Err(_) => Err(Fault::silent(format!("no answer within {} s", limit.as_secs()))),
         }
     }
+}
+
+/// Returns the kind for settings with which no socket could be opened. The library's error is about their last host.
+pub(super) fn unreachable(config: &Config) -> ProblemKind {
+    let port = config.get_ports().last().copied().unwrap_or(5432);
+    match (config.get_hostaddrs().last(), config.get_hosts().last()) {
+        (Some(address), _) => crate::outage::unreachable(&address.to_string(), port),
+        (None, Some(Host::Tcp(name))) => crate::outage::unreachable(name, port),
+        (None, Some(Host::Unix(_)) | None) => ProblemKind::Local,
+    }
+}
+
+/// Returns the kind of an error that the server has sent, from its SQLSTATE and the routine that raised it.
+pub(super) fn refusal_kind(code: &str, routine: &str) -> ProblemKind {
+    // This routine applies `pg_hba.conf`. Others give the same code to an unknown role or a failed login.
+    if (code, routine) == ("28000", "ClientAuthentication") { ProblemKind::HostRefused } else { ProblemKind::Refused }
+}
+
+/// Describes and classifies an error of an open connection.
+pub(super) fn fault(error: &Error) -> Fault {
+    let kind = match error.as_db_error() {
+        Some(details) => refusal_kind(details.code().code(), details.routine().unwrap_or_default()),
+        None if error.is_closed() || has_io_cause(error) && !is_tls_error(error) => ProblemKind::Silent,
+        None => ProblemKind::Refused,
+    };
+    Fault { is_setup: is_setup(error), ..Fault::new(kind, describe(error)) }
+}
+
+fn has_io_cause(error: &Error) -> bool {
+    error.source().is_some_and(<dyn std::error::Error>::is::<std::io::Error>)
 }
 
 /// Returns `true` if an error is caused by the credentials, the privileges, the schema or the TLS settings.
@@ -91,9 +125,7 @@ pub(super) fn is_setup(error: &Error) -> bool {
 
 /// Returns `true` if the handshake failed or the server's access rules refuse the connection, as `hostnossl` does.
 fn is_tls_refused(error: &Error) -> bool {
-    let io = error.source().and_then(|source| source.downcast_ref::<std::io::Error>());
-    io.and_then(std::io::Error::get_ref).and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some()
-        || error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+    is_tls_error(error) || error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }
 
 /// Returns an error with its causes, on one line.

@@ -5,7 +5,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
 use super::catalog::Catalog;
-use super::connection::{Connection, describe, is_setup};
+use super::connection::{Connection, fault};
 use super::destination::Destination;
 use super::fence::Fence;
 use super::group::{Candidate, OWN};
@@ -30,13 +30,13 @@ impl Session {
         let Destination { url, password, table, key, input, .. } = own;
         tracing::debug!(table, "connecting a sink to PostgreSQL");
         let connection = Connection::open(url, password.as_ref()).await?;
-        let fault = |error: Error| match error.code() {
+        let failed = |error: Error| match error.code() {
             Some(&SqlState::INVALID_COLUMN_REFERENCE) => Fault::setup(target::missing_index(table, key)),
-            _ => Fault { message: cannot_write(&connection, table, &describe(&error)), is_setup: is_setup(&error) },
+            _ => cannot_write(&connection, table, fault(&error)),
         };
 
         let candidates = candidates(own, others);
-        let catalog = Catalog::read(&connection.client, &candidates).await.map_err(fault)?;
+        let catalog = Catalog::read(&connection.client, &candidates).await.map_err(failed)?;
         if let Some(constraint) = &catalog.deferrable_key {
             return Err(Fault::setup(format!(
                 "{} is deferrable, so PostgreSQL cannot upsert by it; run: {}",
@@ -46,7 +46,7 @@ impl Session {
         }
 
         let writer = Writer::new(table, &catalog.tables[&OWN], input, key).map_err(Fault::setup)?;
-        writer.probe(&connection.client).await.map_err(fault)?;
+        writer.probe(&connection.client).await.map_err(failed)?;
         Ok(Self { connection, candidates, catalog, fence: None })
     }
 
@@ -61,7 +61,7 @@ impl Session {
     pub(super) async fn create_markers(&self) -> Result<(), Fault> {
         let markers = self.markers(OWN);
         markers.create(self.client()).await.map_err(|error| match self.fault(&error) {
-            Fault { message, is_setup: true } => Fault::setup(format!("{message}; {}", markers.help())),
+            Fault { message, is_setup: true, .. } => Fault::setup(format!("{message}; {}", markers.help())),
             outage => outage,
         })
     }
@@ -93,21 +93,23 @@ impl Session {
     }
 
     pub(super) fn fault(&self, error: &Error) -> Fault {
-        Fault { message: self.failure(OWN, error).to_string(), is_setup: is_setup(error) }
+        cannot_write(&self.connection, &self.sink(OWN).table, fault(error))
     }
 
     pub(super) fn failure(&self, member: usize, error: &Error) -> SinkError {
-        self.cannot_write(member, &describe(error))
+        cannot_write(&self.connection, &self.sink(member).table, fault(error)).into_retry()
     }
 
     /// Returns the error that holds the rows because of a member's table.
     pub(super) fn cannot_write(&self, member: usize, cause: &str) -> SinkError {
-        SinkError::retry(cannot_write(&self.connection, &self.sink(member).table, cause))
+        cannot_write(&self.connection, &self.sink(member).table, Fault::outage(cause.to_owned())).into_retry()
     }
 }
 
-fn cannot_write(connection: &Connection, table: &str, cause: &str) -> String {
-    format!("cannot write to {} in PostgreSQL at {}: {cause}", names::quote_table(table), connection.address)
+fn cannot_write(connection: &Connection, table: &str, fault: Fault) -> Fault {
+    let table = names::quote_table(table);
+    let message = format!("cannot write to {table} in PostgreSQL at {}: {}", connection.address, fault.message);
+    Fault { message, ..fault }
 }
 
 /// Returns `own`, followed by the sinks whose database has the same name. One server can have several addresses.

@@ -15,6 +15,7 @@ use super::names::{quote, quote_all, quote_table};
 use super::session::Session;
 use super::target::{Table, read_columns};
 use super::write::{Writer, end_attempt};
+use crate::outage::Fault;
 
 const KEYS: &str = "pg_temp.squall_keys";
 
@@ -74,7 +75,7 @@ impl Comparison<'_> {
         let is_transient = |code: &SqlState| ["08", "40", "57P"].iter().any(|class| code.code().starts_with(class));
 
         match error.as_db_error().filter(|details| !is_transient(details.code())) {
-            Some(details) => SinkError::fatal(details.message().to_owned()),
+            Some(details) => Fault::setup(details.message().to_owned()).into_fatal(),
             None => self.session.failure(OWN, error),
         }
     }
@@ -95,7 +96,7 @@ impl Comparison<'_> {
 
         let columns = read_columns(client, KEYS).await.map_err(fail)?;
         let table = Table { columns, has_row_security: false, has_null_keys: false };
-        let writer = Writer::new(KEYS, &table, &key, &[]).map_err(SinkError::fatal)?;
+        let writer = Writer::new(KEYS, &table, &key, &[]).map_err(|cause| Fault::setup(cause).into_fatal())?;
 
         let mut keys = self.result.keys();
         while let Some(values) = keys.next().await? {

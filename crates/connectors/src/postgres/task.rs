@@ -120,7 +120,7 @@ impl PostgresSink {
         loop {
             let session = match session.take() {
                 Some(session) => session,
-                None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
+                None => self.connect().await.map_err(Fault::into_retry)?,
             };
 
             let transaction = Transaction {
@@ -189,7 +189,7 @@ impl PostgresSink {
             match self.written_at.elapsed() {
                 _ if attempts == 0 => {}
                 waited if waited >= SPLIT_PATIENCE => break,
-                waited if waited >= SLOW => return Err(SinkError::retry(waits_for_other_task(&first.reason))),
+                waited if waited >= SLOW => return Err(Fault::outage(waits_for_other_task(&first.reason)).into_retry()),
                 _ => tokio::time::sleep(POLL.delay_after(attempts)).await,
             }
 
@@ -235,12 +235,12 @@ impl PostgresSink {
         Ok(())
     }
 
-    fn slow(&self) -> String {
-        format!(
+    fn slow(&self) -> Fault {
+        Fault::silent(format!(
             "PostgreSQL has not answered for {} s; check the server, and the locks on the table {}",
             SLOW.as_secs(),
             names::quote_table(&self.own.table)
-        )
+        ))
     }
 
     /// Returns the reason why a row cannot be written, if that is known without the server.
@@ -355,7 +355,7 @@ impl Sink for PostgresSink {
         let Some(result) = &self.complete else { return Ok(0) };
         let session = match self.session.take() {
             Some(session) => session,
-            None => Box::pin(self.connect()).await.map_err(|fault| SinkError::retry(fault.message))?,
+            None => Box::pin(self.connect()).await.map_err(Fault::into_retry)?,
         };
 
         let comparison = Comparison { session: &session, result, has_progress: &self.has_progress };

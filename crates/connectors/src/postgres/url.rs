@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustls::SupportedProtocolVersion;
 use rustls::version::{TLS12, TLS13};
+use squall::ProblemKind;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode};
 
@@ -166,12 +167,15 @@ impl Url {
     pub(super) fn unreachable(&self, faults: Vec<Fault>) -> Fault {
         // A failover may still make one of the other servers usable.
         let is_setup = faults.iter().all(|fault| fault.is_setup);
+
+        // A standby's refusal says less than a primary that cannot be reached, and that less than a wrong password.
+        let weight = |fault: &&Fault| (fault.is_setup, fault.kind != ProblemKind::Refused);
+        let kind = faults.iter().max_by_key(weight).map(|fault| fault.kind.clone()).unwrap_or_default();
+
         let mut causes: Vec<_> = faults.into_iter().map(|fault| fault.message).collect();
         causes.dedup();
-        Fault {
-            message: format!("cannot connect to PostgreSQL at {}: {}", self.address(), causes.join("; ")),
-            is_setup,
-        }
+        let message = format!("cannot connect to PostgreSQL at {}: {}", self.address(), causes.join("; "));
+        Fault { is_setup, ..Fault::new(kind, message) }
     }
 
     /// Returns the hosts and ports, for messages.

@@ -19,13 +19,13 @@ use redis::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::Secret;
+use squall::{ProblemKind, Secret};
 
 pub use self::sink::RedisSinkOptions;
 pub use self::source::{RedisSourceOptions, Start};
-use crate::broker::{resolve, split_address};
+use crate::broker::{Watch, resolve, split_address};
 use crate::connector::OptionError;
-use crate::outage::Fault;
+use crate::outage::{Fault, connect_kind, is_tls_error, unreachable};
 pub use crate::tls::Tls;
 use crate::tls::pem;
 
@@ -68,7 +68,7 @@ impl ClientOptions {
     }
 
     fn client(&self) -> Result<Client, Fault> {
-        let invalid = || Fault::setup("`server` is not a valid HOST:PORT".to_owned());
+        let invalid = || Fault::invalid("`server` is not a valid HOST:PORT");
         let (host, port) =
             split_address(&self.server).map(|(host, port)| (host.to_owned(), port)).ok_or_else(invalid)?;
         let mut login = RedisConnectionInfo::default().set_db(self.database.into());
@@ -82,7 +82,7 @@ impl ClientOptions {
             let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
             address.into_connection_info().map(|info| info.set_redis_settings(login).set_tcp_settings(tcp))
         };
-        let client = match self.tls.as_ref().map(certificates).transpose().map_err(Fault::setup)? {
+        let client = match self.tls.as_ref().map(certificates).transpose().map_err(Fault::invalid)? {
             None => info(ConnectionAddr::Tcp(host, port)).and_then(Client::open),
             Some(certificates) => {
                 pem::install_provider();
@@ -90,7 +90,7 @@ impl ClientOptions {
                     .and_then(|info| Client::build_with_tls(info, certificates))
             }
         };
-        client.map_err(|error| Fault::setup(error.to_string()))
+        client.map_err(Fault::invalid)
     }
 
     /// Connects, logs in, and checks that the server answers.
@@ -98,8 +98,18 @@ impl ClientOptions {
         // The client's own timeouts would cut a blocking read short. The callers limit the time instead.
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let client = self.client()?;
-        let mut connection =
-            Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await.map_err(failed)?;
+        let (host, port) = split_address(&self.server).unwrap_or_default();
+        let unreachable = unreachable(host, port);
+
+        let connect = Box::pin(client.get_multiplexed_async_connection_with_config(&config));
+        let mut connection = match Watch::reach(&unreachable, connect).await? {
+            Ok(connection) => connection,
+            Err(error) if error.is_io_error() => {
+                return Err(Fault { kind: connect_kind(&error, unreachable), ..failed(error) });
+            }
+            Err(error) => return Err(failed(error)),
+        };
+
         redis::cmd("PING").exec_async(&mut connection).await.map_err(failed)?;
         Ok(connection)
     }
@@ -111,9 +121,11 @@ fn failed(error: RedisError) -> Fault {
     }
     match error.code() {
         Some(code) => refused(code, error.detail()),
+        None if error.kind() == ErrorKind::InvalidClientConfig => Fault::invalid(error),
+        None if is_tls_error(&error) => Fault::setup(error.to_string()),
         None => {
-            let is_setup = error.kind() == ErrorKind::InvalidClientConfig || crate::tls::client::is_tls_error(&error);
-            Fault { message: error.to_string(), is_setup }
+            let kind = if error.is_io_error() { ProblemKind::Silent } else { ProblemKind::Refused };
+            Fault::new(kind, error.to_string())
         }
     }
 }
@@ -123,7 +135,7 @@ fn refused(code: &str, detail: Option<&str>) -> Fault {
     let message = format!("{code} {}", detail.unwrap_or_default());
     match code {
         "MOVED" | "ASK" | "CROSSSLOT" => Fault::setup(format!("{message}; Redis Cluster is not supported")),
-        _ => Fault { message, is_setup: matches!(code, "NOPERM" | "WRONGTYPE") },
+        _ => Fault { is_setup: matches!(code, "NOPERM" | "WRONGTYPE"), ..Fault::outage(message) },
     }
 }
 

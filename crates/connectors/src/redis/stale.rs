@@ -24,9 +24,8 @@ pub(super) async fn reconcile(
     watch: &Watch,
 ) -> Result<u64, SinkError> {
     let fail = |fault: Fault| {
-        let is_refused = fault.is_setup;
-        let cause = watch.locate(fault).message;
-        if is_refused { SinkError::fatal(cause) } else { SinkError::retry(cause) }
+        let fault = watch.locate(fault);
+        if fault.is_setup { fault.into_fatal() } else { fault.into_retry() }
     };
 
     let mut known = hashes(commands, result, width).await?;

@@ -8,10 +8,10 @@ use object_store::Error;
 use object_store::path::Path;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall::{HealthReporter, S3Client, S3Store, Secret};
+use squall::{HealthReporter, ProblemKind, S3Client, S3Store, Secret};
 
 use crate::connector::OptionError;
-use crate::outage::{Fault, SLOW};
+use crate::outage::{Fault, SLOW, causes, request_kind};
 
 /// The error codes with which a service refuses an access key.
 const BAD_KEY: [&str; 4] = ["SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidToken", "ExpiredToken"];
@@ -100,13 +100,30 @@ impl Connection {
         if let Some(client) = current.as_ref().filter(|client| client.is_current()) {
             return Ok(client.clone());
         }
-        let settings = self.bucket.settings(&self.url).map_err(Fault::setup)?;
-        let client = S3Client::new(&settings, self.bucket.authorities().map_err(Fault::setup)?.as_deref());
-        Ok(current.insert(Arc::new(client.map_err(|error| Fault::setup(error.to_string()))?)).clone())
+        let settings = self.bucket.settings(&self.url).map_err(Fault::invalid)?;
+        let client = S3Client::new(&settings, self.bucket.authorities().map_err(Fault::invalid)?.as_deref());
+        Ok(current.insert(Arc::new(client.map_err(Fault::invalid)?)).clone())
     }
 
     fn service(&self) -> String {
         self.bucket.endpoint.as_ref().map_or_else(|| "Amazon S3".to_owned(), |endpoint| format!("S3 at {endpoint}"))
+    }
+
+    /// Classifies a failed request. An error without a cause in the network is the service's answer.
+    fn kind_of(&self, error: &Error) -> ProblemKind {
+        let region = self.bucket.region.as_deref().unwrap_or("us-east-1");
+        let endpoint = self.bucket.endpoint.clone().unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let Ok(url) = reqwest::Url::parse(&endpoint) else { return ProblemKind::Local };
+
+        for cause in causes(error) {
+            if let Some(request) = cause.downcast_ref::<reqwest::Error>() {
+                return request_kind(request, &url);
+            }
+            if cause.is::<std::io::Error>() {
+                return ProblemKind::Silent;
+            }
+        }
+        ProblemKind::Refused
     }
 
     /// Awaits a request, and reports a problem while `client` transfers nothing.
@@ -117,7 +134,7 @@ impl Connection {
             let before = client.transferred();
             let answer = tokio::time::timeout(SLOW, &mut request).await.ok();
             if answer.is_none() && client.transferred() == before {
-                health.problem(&format!("{} has not answered for {} s", self.service(), SLOW.as_secs()));
+                Fault::silent(format!("{} has not answered for {} s", self.service(), SLOW.as_secs())).report(health);
                 is_reported = true;
             } else if std::mem::take(&mut is_reported) {
                 health.clear();
@@ -135,6 +152,7 @@ impl Connection {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Fault> {
         self.report_if_stalled(client, request).await.map_err(|error| {
+            let kind = self.kind_of(&error);
             let (service, error) = (self.service(), client.explain(&error));
             // The object's name must not decide, so the markup of a code is part of the test.
             let text = error.to_string();
@@ -145,7 +163,7 @@ impl Connection {
                     is_setup: error.is_permanent()
                         || BAD_SETUP.iter().any(has_code)
                         || BAD_CONNECTION.iter().any(|cause| text.contains(cause)),
-                    message: format!("{service}: {text}"),
+                    ..Fault::new(kind, format!("{service}: {text}"))
                 },
             }
         })
@@ -153,5 +171,5 @@ impl Connection {
 }
 
 pub(super) fn path(key: &str) -> Result<Path, Fault> {
-    Path::parse(key).map_err(|error| Fault::setup(format!("{key:?} is not a valid key: {error}")))
+    Path::parse(key).map_err(|error| Fault::invalid(format!("{key:?} is not a valid key: {error}")))
 }

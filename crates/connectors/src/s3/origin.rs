@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Seek as _;
 
 use glob::{MatchOptions, Pattern};
-use squall::HealthReporter;
+use squall::{HealthReporter, ProblemKind};
 
 use super::client::Connection;
 use super::requests;
@@ -50,6 +50,7 @@ impl Selection {
 
 impl Origin for Selection {
     const DOWNLOADS: bool = true;
+    const INPUT_PROBLEM: ProblemKind = ProblemKind::Refused;
 
     fn reporting_to(&self, health: HealthReporter) -> Self {
         Self { connection: self.connection.with_health(health), ..self.clone() }
@@ -94,7 +95,7 @@ impl Origin for Selection {
     async fn open(&self, object: &Object) -> Result<Content<File>, Fault> {
         let local = |error| {
             let folder = std::env::temp_dir();
-            Fault::outage(format!("cannot download {} to {}: {error}", object.name, folder.display()))
+            Fault::local(format!("cannot download {} to {}: {error}", object.name, folder.display()))
         };
         let (mut file, mut from) = (tempfile::tempfile().map_err(local)?, 0);
         loop {

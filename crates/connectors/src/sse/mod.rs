@@ -19,8 +19,9 @@ use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector};
 use crate::http::endpoint::{MAX_WAIT, root_cause};
 use crate::loss::Losses;
+use crate::outage::Fault;
 pub use crate::subscription::ConnectionOptions;
-use crate::subscription::{self, Chunk, Fault, Protocol, Target};
+use crate::subscription::{self, Chunk, Protocol, Target, no_answer};
 
 const MEDIA_TYPE: &str = "text/event-stream";
 
@@ -163,7 +164,7 @@ impl Protocol for Sse {
             (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
         ]);
         if !last_id.is_empty() {
-            headers.insert("last-event-id", HeaderValue::from_bytes(last_id.as_bytes()).map_err(Fault::setup)?);
+            headers.insert("last-event-id", HeaderValue::from_bytes(last_id.as_bytes()).map_err(Fault::invalid)?);
         }
         let (host, response) = self.target.get(&[], headers, StatusCode::OK).await?;
         let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -180,7 +181,7 @@ impl Protocol for Sse {
         let bytes = bytes
             .map_err(|error| format!("lost the connection to {host}: {}", root_cause(&error)))
             .and_then(|bytes| bytes.ok_or_else(|| format!("{host} closed the connection")))
-            .map_err(|message| connection.ended(Fault::outage(message)))?;
+            .map_err(|message| connection.ended(Fault::silent(message)))?;
         connection.parser.parse(&bytes, &mut |event| {
             if self.events.is_empty() || self.events.iter().any(|wanted| wanted.as_bytes() == event.kind) {
                 match event.data {
@@ -211,6 +212,6 @@ impl Protocol for Sse {
     }
 
     async fn silent(&self, connection: &mut Connection) -> Result<(), Fault> {
-        Err(connection.ended(Fault::no_answer(&connection.host, self.idle_timeout.unwrap_or_default())))
+        Err(connection.ended(no_answer(&connection.host, self.idle_timeout.unwrap_or_default())))
     }
 }

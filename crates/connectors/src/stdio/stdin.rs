@@ -7,8 +7,8 @@ use std::{io, thread};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
-    Column, Discovery, Next, Rewind, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
-    SpoutDeclarer, TopologyBuilder,
+    Column, Discovery, Next, ProblemKind, Rewind, Source, SourceCollector, SourceSettings, Split, SplitHandle,
+    SpoutContext, SpoutDeclarer, TopologyBuilder,
 };
 use squall_formats::{DecodeOptions, Decoder, Pushdown, Reader, Step};
 
@@ -144,7 +144,7 @@ fn read(pipe: Option<PathBuf>, split: SplitHandle, sender: &Sender<()>) {
         Some((Ok(file), name)) if name.starts_with("/dev/fd/") => Reader::new(file, "stdin", &sender.decoder),
         Some((Ok(file), name)) => Reader::new(file, &name, &sender.decoder),
         Some((Err(error), name)) => {
-            sender.send(Event::Fatal(format!("cannot read {name}: {error}")));
+            sender.send(Event::Fatal(ProblemKind::Local, format!("cannot read {name}: {error}")));
             return;
         }
     };
@@ -156,7 +156,7 @@ fn read(pipe: Option<PathBuf>, split: SplitHandle, sender: &Sender<()>) {
                 }
             }
             Ok(Step::End) => break Event::Finished(split),
-            Err(error) => break Event::Fatal(error.to_string()),
+            Err(error) => break Event::Fatal(ProblemKind::Local, error.to_string()),
         }
     };
     sender.send(last);

@@ -14,6 +14,7 @@ use squall::{Secret, duration};
 
 use crate::connector::OptionError;
 use crate::http::endpoint::{self, MAX_WAIT};
+use crate::outage::{Fault, is_untrusted, request_kind};
 
 /// Twice this time is less than the default `idle_after`, so a dead WebSocket is noticed before it counts as idle.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,28 +37,9 @@ pub struct ConnectionOptions {
     pub timeout: Option<Duration>,
 }
 
-/// A failed connection attempt, or the end of a connection.
-#[derive(Clone, Debug)]
-pub(crate) struct Fault {
-    pub message: String,
-    /// Whether the configuration is wrong, so that waiting does not help.
-    pub is_setup: bool,
-    /// The least time before the next attempt, as the server has requested.
-    pub wait: Duration,
-}
-
-impl Fault {
-    pub fn outage(message: String) -> Self {
-        Self { message, is_setup: false, wait: Duration::ZERO }
-    }
-
-    pub fn setup(message: impl ToString) -> Self {
-        Self { is_setup: true, ..Self::outage(message.to_string()) }
-    }
-
-    pub fn no_answer(host: &str, time: Duration) -> Self {
-        Self::outage(format!("{host} has not answered for {}", duration::format(time)))
-    }
+/// Describes a server that has been silent for `time`.
+pub(crate) fn no_answer(host: &str, time: Duration) -> Fault {
+    Fault::silent(format!("{host} has not answered for {}", duration::format(time)))
 }
 
 /// The server of a stream.
@@ -116,25 +98,28 @@ impl Target {
         headers: HeaderMap,
         expected: StatusCode,
     ) -> Result<(String, Response), Fault> {
-        let mut url = self.http_url().map_err(Fault::setup)?;
+        let mut url = self.http_url().map_err(Fault::invalid)?;
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
         let host = endpoint::host_and_port(&url);
-        let own_headers = endpoint::resolve_headers(&self.options.headers).map_err(Fault::setup)?;
-        let builder = endpoint::client(&url, own_headers, self.options.ca_file.as_deref()).map_err(Fault::setup)?;
-        let failed = |error| {
-            let cause = endpoint::root_cause(&error);
-            // rustls's error is hidden inside an `io::Error`, so only its text is available.
-            Fault {
-                is_setup: cause.contains("certificate"),
-                ..Fault::outage(format!("cannot connect to {host}: {cause}"))
+        let own_headers = endpoint::resolve_headers(&self.options.headers).map_err(Fault::invalid)?;
+        let builder = endpoint::client(&url, own_headers, self.options.ca_file.as_deref()).map_err(Fault::invalid)?;
+
+        // The connection's own limit ends first, which tells an unreachable server from a silent one.
+        let builder = self.with_keepalive(builder).connect_timeout(self.timeout() * 9 / 10).http1_only();
+        let describe = |error: &reqwest::Error| format!("cannot connect to {host}: {}", endpoint::root_cause(error));
+        let client = builder.build().map_err(|error| Fault::invalid(describe(&error)))?;
+
+        let request = client.get(url.clone()).headers(headers).send();
+        let response = match tokio::time::timeout(self.timeout(), request).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => {
+                let fault = Fault::new(request_kind(&error, &url), describe(&error));
+                return Err(Fault { is_setup: is_untrusted(&error), ..fault });
             }
+            Err(_) => return Err(no_answer(&host, self.timeout())),
         };
-        let request =
-            self.with_keepalive(builder).http1_only().build().map_err(failed)?.get(url).headers(headers).send();
-        let response = tokio::time::timeout(self.timeout(), request).await;
-        let response = response.map_err(|_| Fault::no_answer(&host, self.timeout()))?.map_err(failed)?;
         if response.status() == expected {
             return Ok((host, response));
         }

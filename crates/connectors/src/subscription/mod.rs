@@ -16,12 +16,13 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
 pub(crate) use self::chunk::Chunk;
 pub use self::connect::ConnectionOptions;
-pub(crate) use self::connect::{Fault, Schemes, Target};
+pub(crate) use self::connect::{Schemes, Target, no_answer};
 use self::reader::Reader;
 use crate::connector::OptionError;
 use crate::file::feed::{Feed, Sender};
 use crate::file::option_error;
 use crate::io_thread::IoThread;
+use crate::outage::Fault;
 
 /// The client side of a streaming protocol.
 pub(crate) trait Protocol: Clone + Send + 'static {
@@ -34,6 +35,11 @@ pub(crate) trait Protocol: Clone + Send + 'static {
 
     /// Returns the position from which to read if none is saved.
     fn start(&self, now: Timestamp) -> Self::Position;
+
+    /// Returns `true` if the server checks a login only after the connection has opened.
+    fn logs_in_late(&self) -> bool {
+        false
+    }
 
     async fn connect(&self, from: &Self::Position) -> Result<Self::Connection, Fault>;
 
@@ -134,6 +140,10 @@ impl<P: Protocol> Source for Subscription<P> {
     fn assign(&mut self, split: SplitHandle, _: &str, from: P::Position) -> squall::Result {
         let Unassigned { sender, reports, .. } = self.unassigned.take().ok_or("cannot start the reading thread")?;
         reports.health.begin_opening();
+        if self.protocol.logs_in_late() {
+            reports.health.await_proof();
+        }
+
         let reader = Reader::new(self.protocol.clone(), split, from, sender, reports);
         self.thread = Some(IoThread::spawn("squall-subscribe", |stop| async move {
             tokio::select! {

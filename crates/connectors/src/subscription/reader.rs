@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use squall::metrics::Counter;
 use squall::{HealthReporter, SplitHandle};
+use squall_types::Backoff;
 use tokio::time::timeout;
 
-use super::{Chunk, Fault, Protocol};
+use super::{Chunk, Protocol};
 use crate::file::feed::{Event, Sender};
-use crate::reconnect::{Failure, reconnect};
+use crate::outage::Fault;
+use crate::reconnect::reconnect;
 
 /// The time for which a message waits for others to share its batch.
 const LINGER: Duration = Duration::from_millis(2);
@@ -50,26 +52,32 @@ impl<P: Protocol> Reader<P> {
     /// Connects again after each failure, until the task closes.
     pub async fn run(mut self) {
         let (health, mut has_connected) = (self.reports.health.clone(), false);
-        let attempt = async || self.attempt(&mut has_connected).await.map_or(Break(()), Continue);
+        let attempt = async |backoff: &mut Backoff| {
+            let before = self.messages;
+            let Ok(fault) = self.attempt(&mut has_connected).await else { return Break(()) };
+            if self.messages > before {
+                backoff.reset();
+            }
+            Continue(fault)
+        };
         reconnect(&health, MAX_DELAY, attempt, async || std::future::pending().await).await;
     }
 
     /// Opens a connection, and reads it until it fails.
-    async fn attempt(&mut self, has_connected: &mut bool) -> Result<Failure, Closed> {
-        let before = self.messages;
-        let (is_fatal, fault) = match self.protocol.connect(&self.position).await {
+    async fn attempt(&mut self, has_connected: &mut bool) -> Result<Fault, Closed> {
+        let fault = match self.protocol.connect(&self.position).await {
             Ok(connection) => {
                 self.reports.health.clear();
                 self.reports.reconnects.add(u64::from(std::mem::replace(has_connected, true)));
                 let fault = self.receive(connection).await?;
                 self.send(Event::Behind(self.split))?;
-                (fault.is_setup, fault)
+                fault
             }
             // A server that has worked before may refuse requests only while it is being deployed.
-            Err(fault) => (fault.is_setup && !*has_connected, fault),
+            Err(fault) => Fault { is_setup: fault.is_setup && !*has_connected, ..fault },
         };
-        let wait = if is_fatal { fault.wait.max(MAX_DELAY) } else { fault.wait };
-        Ok(Failure { message: fault.message, is_fatal, has_worked: self.messages > before, wait })
+        let wait = if fault.is_setup { fault.wait.max(MAX_DELAY) } else { fault.wait };
+        Ok(Fault { wait, ..fault })
     }
 
     /// Reads until the connection fails, and returns the cause.
@@ -129,6 +137,10 @@ impl<P: Protocol> Reader<P> {
         if count == 0 {
             return Ok(());
         }
+        if before == 0 && self.protocol.logs_in_late() {
+            self.reports.health.prove();
+        }
+
         self.messages += count;
         let mut decoder = self.sender.decoder.for_messages(0, chunk.len(), |index| chunk.message(index));
         let (position, memory) = (self.position.clone(), chunk.memory(&decoder));

@@ -11,11 +11,13 @@ use reqwest::{StatusCode, Upgraded};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::{Fault, Schemes, Target};
+use super::{Schemes, Target, no_answer};
 use crate::http::endpoint::root_cause;
+use crate::outage::Fault;
 
 pub(crate) const SCHEMES: Schemes = ["ws", "wss"];
 
@@ -45,7 +47,7 @@ impl Socket {
             (header::CONNECTION, HeaderValue::from_static("Upgrade")),
             (header::UPGRADE, HeaderValue::from_static("websocket")),
             (header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13")),
-            (header::SEC_WEBSOCKET_KEY, HeaderValue::from_str(&key).map_err(Fault::setup)?),
+            (header::SEC_WEBSOCKET_KEY, HeaderValue::from_str(&key).map_err(Fault::invalid)?),
         ]);
         let (host, response) = target.get(query, headers, StatusCode::SWITCHING_PROTOCOLS).await?;
         let accept = response.headers().get(header::SEC_WEBSOCKET_ACCEPT);
@@ -54,7 +56,7 @@ impl Socket {
         }
         let upgraded = response.upgrade().await;
         let upgraded =
-            upgraded.map_err(|error| Fault::outage(format!("cannot connect to {host}: {}", root_cause(&error))))?;
+            upgraded.map_err(|error| Fault::silent(format!("cannot connect to {host}: {}", root_cause(&error))))?;
         let limit = Some(usize::try_from(max_message).unwrap_or(usize::MAX));
         let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
         let stream = WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await;
@@ -71,9 +73,11 @@ impl Socket {
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => Ok(Received::Control),
             // The server's reason is left out, because it may quote credentials.
             Some(Ok(Message::Close(Some(frame)))) => {
-                Err(Fault::outage(format!("{host} closed the connection with code {}", frame.code)))
+                let message = format!("{host} closed the connection with code {}", frame.code);
+                let is_refusal = !matches!(frame.code, CloseCode::Normal | CloseCode::Away);
+                Err(if is_refusal { Fault::outage(message) } else { Fault::silent(message) })
             }
-            Some(Ok(Message::Close(None))) | None => Err(Fault::outage(format!("{host} closed the connection"))),
+            Some(Ok(Message::Close(None))) | None => Err(Fault::silent(format!("{host} closed the connection"))),
             Some(Err(Error::Capacity(cause))) => {
                 Ok(Received::Oversized(Fault::outage(format!("{host} sent a message that is too large: {cause}"))))
             }
@@ -83,18 +87,18 @@ impl Socket {
 
     pub async fn send(&mut self, message: Message) -> Result<(), Fault> {
         let sent = tokio::time::timeout(self.timeout, self.stream.send(message)).await;
-        sent.map_err(|_| Fault::no_answer(&self.host, self.timeout))?.map_err(|error| self.lost(&error))
+        sent.map_err(|_| no_answer(&self.host, self.timeout))?.map_err(|error| self.lost(&error))
     }
 
     /// Sends a ping. Fails if nothing has arrived since the previous one.
     pub async fn ping(&mut self) -> Result<(), Fault> {
         if std::mem::replace(&mut self.awaits_pong, true) {
-            return Err(Fault::no_answer(&self.host, self.timeout));
+            return Err(no_answer(&self.host, self.timeout));
         }
         self.send(Message::Ping(Bytes::new())).await
     }
 
     fn lost(&self, error: &Error) -> Fault {
-        Fault::outage(format!("lost the connection to {}: {error}", self.host))
+        Fault::silent(format!("lost the connection to {}: {error}", self.host))
     }
 }

@@ -4,7 +4,6 @@
     allow(dead_code, reason = "some connectors are left out")
 )]
 
-use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,19 +37,4 @@ pub(crate) fn config(
     builder
         .with_client_auth_cert(read_certificates(cert_option, cert)?, read_key(key_option, key)?)
         .map_err(|error| format!("cannot use `{cert_option}` with `{key_option}`: {error}"))
-}
-
-/// Returns `true` if a connection failed in the TLS protocol, for example over a certificate.
-pub(crate) fn is_tls_error(error: &(dyn Error + 'static)) -> bool {
-    // The Redis client shares its causes.
-    let error = match error.downcast_ref::<Arc<dyn Error + Send + Sync>>() {
-        Some(shared) => &**shared,
-        None => error,
-    };
-    let inner = match error.downcast_ref::<std::io::Error>() {
-        // An I/O error's `source` skips the error that it wraps.
-        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-        None => error.source(),
-    };
-    error.is::<rustls::Error>() || inner.is_some_and(is_tls_error)
 }

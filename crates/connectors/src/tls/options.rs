@@ -31,6 +31,6 @@ impl Tls {
         let (cert, key) = (("cert_file", self.cert_file.as_deref()), ("key_file", self.key_file.as_deref()));
         super::client::roots(("ca_file", self.ca_file.as_deref()))
             .and_then(|roots| super::client::config(|builder| builder.with_root_certificates(roots), cert, key))
-            .map_err(crate::outage::Fault::setup)
+            .map_err(crate::outage::Fault::invalid)
     }
 }

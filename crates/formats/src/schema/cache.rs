@@ -85,7 +85,8 @@ impl Schemas {
                 }
                 // A replica of the registry may lag, and a deleted schema can be imported again.
                 None if holds => {
-                    return Err(RegistryError { message: format!("{}; {TO_REJECT}", missing(id)), is_setup: false });
+                    let message = format!("{}; {TO_REJECT}", missing(id));
+                    return Err(RegistryError { is_setup: false, ..RegistryError::setup(message) });
                 }
                 _ => {}
             }

@@ -1,10 +1,12 @@
 //! Fetches and registers schemas with the registry's HTTP API.
 
 use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use reqwest::{Certificate, Client, Url, redirect};
 use serde::Deserialize;
+use squall::{ProblemKind, ServerAddress};
 
 use super::codec::Definition;
 use super::frame::SchemaId;
@@ -126,7 +128,7 @@ impl Registry {
     /// Requests are rare, so each has its own runtime and client, and sees the current password and certificates.
     fn block_on<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T, RegistryError>) -> Result<T, RegistryError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| self.outage(&error.to_string()))?;
+        let runtime = runtime.map_err(|error| RegistryError { is_setup: false, ..self.local(&error.to_string()) })?;
         let result = runtime.block_on(async { work(&self.client()?).await });
         // Dropping the runtime would wait for a name lookup that hangs.
         runtime.shutdown_background();
@@ -182,11 +184,12 @@ impl Registry {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(TIMEOUT)
+            // This limit ends first, which tells an unreachable registry from a silent one.
+            .connect_timeout(TIMEOUT * 99 / 100)
             .read_timeout(TIMEOUT)
             .redirect(redirect::Policy::none());
         if let Some(path) = &self.options.ca_file {
-            let invalid = |cause: &str| self.setup(&format!("cannot read ca_file {}: {cause}", path.display()));
+            let invalid = |cause: &str| self.local(&format!("cannot read ca_file {}: {cause}", path.display()));
             let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
             let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
             builder = builder.tls_certs_only(authorities.ok_or_else(|| invalid("it has no PEM certificate"))?);
@@ -197,7 +200,7 @@ impl Registry {
         if matches!(self.url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
             builder = builder.no_proxy();
         }
-        builder.build().map_err(|error| self.setup(&root_cause(&error)))
+        builder.build().map_err(|error| self.local(&root_cause(&error)))
     }
 
     async fn send(
@@ -221,12 +224,15 @@ impl Registry {
         };
         if let Some(user) = &self.options.username {
             let password = self.options.password.as_ref().map(squall::Secret::resolve).transpose();
-            request = request.basic_auth(user, password.map_err(|error| self.setup(&error.to_string()))?);
+            request = request.basic_auth(user, password.map_err(|error| self.local(&error.to_string()))?);
         }
-        let failed = |error: reqwest::Error| match root_cause(&error) {
-            _ if error.is_timeout() => self.outage(&format!("no answer within {} seconds", TIMEOUT.as_secs())),
-            cause if cause.contains("invalid peer certificate") => self.setup(&format!("{cause}; check `ca_file`")),
-            cause => self.outage(&cause),
+        let failed = |error: reqwest::Error| {
+            let described = match root_cause(&error) {
+                _ if error.is_timeout() => self.outage(&format!("no answer within {} seconds", TIMEOUT.as_secs())),
+                cause if cause.contains("invalid peer certificate") => self.setup(&format!("{cause}; check `ca_file`")),
+                cause => self.outage(&cause),
+            };
+            RegistryError { kind: self.kind_of(&error), ..described }
         };
         let mut response = request.send().await.map_err(failed)?;
         let (status, mut body) = (response.status(), Vec::new());
@@ -258,7 +264,30 @@ impl Registry {
 
     fn outage(&self, cause: &str) -> RegistryError {
         let message = format!("cannot use the schema registry {}: {cause}", self.url.origin().ascii_serialization());
-        RegistryError { message, is_setup: false }
+        RegistryError { message, is_setup: false, kind: ProblemKind::Refused }
+    }
+
+    fn local(&self, cause: &str) -> RegistryError {
+        RegistryError { kind: ProblemKind::Local, ..self.setup(cause) }
+    }
+
+    /// Classifies a request that has no complete response.
+    fn kind_of(&self, error: &reqwest::Error) -> ProblemKind {
+        let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+        let outer = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+        // The TLS client wraps one I/O error in another.
+        let inner = outer.and_then(|outer| outer.get_ref()?.downcast_ref::<io::Error>());
+
+        match inner.or(outer).map(io::Error::kind) {
+            Some(ErrorKind::InvalidData) => ProblemKind::Refused,
+            Some(ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof) => ProblemKind::Silent,
+            _ if error.is_connect() => {
+                let port = self.url.port_or_known_default().unwrap_or_default();
+                let address = ServerAddress::new(self.url.host_str().unwrap_or_default(), port);
+                address.map_or(ProblemKind::Silent, ProblemKind::Unreachable)
+            }
+            _ => ProblemKind::Silent,
+        }
     }
 
     pub fn setup(&self, cause: &str) -> RegistryError {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::Secret;
+use squall::{ProblemKind, Secret};
 
 use crate::{Format, FormatError};
 
@@ -54,11 +54,13 @@ pub struct RegistryError {
     pub message: String,
     /// Whether the configuration is wrong, so that waiting does not help.
     pub is_setup: bool,
+    /// The kind of the problem. An address is the registry's, even if a proxy is in use.
+    pub kind: ProblemKind,
 }
 
 impl RegistryError {
     pub(crate) fn setup(message: String) -> Self {
-        Self { message, is_setup: true }
+        Self { message, is_setup: true, kind: ProblemKind::Refused }
     }
 }
 

@@ -18,7 +18,8 @@ use super::outcome::{self, PATIENCE, State, TIMED_OUT};
 use super::producer::{self, Producer, QUEUE_FULL_DELAY, is_bad_row};
 use super::watchdog::{Step, Watchdog};
 use super::{KafkaSinkOptions, partitioner};
-use crate::kafka::link::Placed;
+use crate::kafka::link::{Placed, kind_of};
+use crate::outage::Fault;
 
 /// The number of consecutive rows without a key that go to one partition.
 const KEYLESS_RUN: usize = 256;
@@ -99,8 +100,8 @@ impl Client {
     pub fn open(options: &KafkaSinkOptions, writer: &str, watchdog: Arc<Watchdog>) -> Result<Self, SinkError> {
         let producer = producer::create(options, ("transactional.id", writer), &watchdog.link);
         let client = Self {
-            producer: producer.map_err(|fault| SinkError::retry(fault.message))?,
-            markers: Markers::new(&options.client, writer).map_err(|fault| SinkError::retry(fault.message))?,
+            producer: producer.map_err(Fault::into_retry)?,
+            markers: Markers::new(&options.client, writer).map_err(Fault::into_retry)?,
             watchdog,
             topic: options.client.topic.clone(),
             writer: writer.to_owned(),
@@ -129,27 +130,26 @@ impl Client {
             KafkaError::Transaction(error) => Some(error.code()),
             other => other.rdkafka_error_code(),
         };
-        SinkError::retry(match code {
-            Some(Code::OperationTimedOut | Code::MessageTimedOut | Code::CoordinatorNotAvailable) => {
-                watchdog.describe()
-            }
-            Some(Code::TransactionalIdAuthorizationFailed | Code::GroupAuthorizationFailed) => format!(
+        let fault = match code {
+            Some(Code::OperationTimedOut | Code::MessageTimedOut | Code::CoordinatorNotAvailable) => watchdog.fault(),
+            Some(Code::TransactionalIdAuthorizationFailed | Code::GroupAuthorizationFailed) => Fault::outage(format!(
                 "permission denied for the Kafka transaction `{writer}`; allow transactional IDs and groups with the \
                  prefix `squall-`, or set `exactly_once = false`"
-            ),
+            )),
             Some(Code::TopicAuthorizationFailed)
                 if matches!(error, KafkaError::ConsumerCommit(_) | KafkaError::MessageConsumption(_)) =>
             {
-                format!(
+                Fault::outage(format!(
                     "permission denied for the Kafka topic `{topic}`; allow `Read` on it, which the sink needs to record \
-                 and verify its transactions, or set `exactly_once = false`"
-                )
+                     and verify its transactions, or set `exactly_once = false`"
+                ))
             }
             Some(Code::InvalidRecord | Code::InvalidTimestamp | Code::TopicAuthorizationFailed) => {
-                producer::describe(&watchdog.link, topic, code).message
+                producer::describe(&watchdog.link, topic, code)
             }
-            _ => format!("the Kafka transaction `{writer}` has failed: {error}"),
-        })
+            _ => Fault::new(kind_of(code), format!("the Kafka transaction `{writer}` has failed: {error}")),
+        };
+        fault.into_retry()
     }
 
     pub fn abort(&self) -> KafkaResult<()> {

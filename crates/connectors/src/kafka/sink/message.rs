@@ -154,7 +154,7 @@ impl Layout {
     /// Finds or registers the schema of the values, if they have one. Blocks.
     pub(super) fn load_schema(&self) -> Result<(), Fault> {
         let Encoding::Schema(encoder) = &self.value.encoding else { return Ok(()) };
-        encoder.load_schema().map_err(|error| Fault { message: error.message, is_setup: error.is_setup })
+        encoder.load_schema().map_err(Fault::from)
     }
 
     pub(super) fn routing(&self) -> Routing {

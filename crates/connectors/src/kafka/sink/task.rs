@@ -25,6 +25,8 @@ use crate::outage::{Fault, SLOW, report_open};
 const RETRY_FOREVER: (&str, &str) = ("message.timeout.ms", "0");
 /// A transactional producer that has lost a connection is replaced after this long without progress.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// A failed connection is reported after this long, although librdkafka keeps trying until its request times out.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct KafkaSink {
     options: Arc<KafkaSinkOptions>,
@@ -59,13 +61,26 @@ impl KafkaSink {
     }
 
     async fn connect(&self) -> Result<(Producer, Arc<Watchdog>), Fault> {
-        let (options, watchdog) = (self.options.clone(), Arc::new(Watchdog::new(&self.options.client.brokers)));
+        let watchdog = Arc::new(Watchdog::new(&self.options.client.brokers));
+        let options = self.options.clone();
         let layout = self.layout.clone();
-        let connect = move || {
+        let link = watchdog.link.clone();
+        let mut connecting = tokio::task::spawn_blocking(move || {
             layout.load_schema()?;
-            Ok((producer::create(&options, RETRY_FOREVER, &watchdog.link)?, watchdog))
+            producer::create(&options, RETRY_FOREVER, &link)
+        });
+
+        let joined = match tokio::time::timeout(REPORT_AFTER, &mut connecting).await {
+            Ok(joined) => joined,
+            Err(_) => {
+                if let Some(health) = self.health.as_ref().filter(|_| watchdog.link.has_failed()) {
+                    watchdog.fault().report_problem(health);
+                }
+                connecting.await
+            }
         };
-        tokio::task::spawn_blocking(connect).await.map_err(|error| Fault::outage(error.to_string()))?
+        let producer = joined.map_err(|error| Fault::local(error.to_string()))??;
+        Ok((producer, watchdog))
     }
 
     /// Commits rows in transactions, and returns the place of the part that follows them. A commit without rows only
@@ -88,7 +103,8 @@ impl KafkaSink {
                 Ok(refused) => break refused,
                 Err(CommitError::BatchTooLarge) if producer::shrink_batches(Arc::make_mut(&mut self.options)) => {}
                 Err(CommitError::BatchTooLarge) => {
-                    return Err(SinkError::retry("Kafka refuses the size of messages that it has just accepted"));
+                    let message = "Kafka refuses the size of messages that it has just accepted";
+                    return Err(Fault::outage(message.to_owned()).into_retry());
                 }
                 Err(CommitError::Failed(error)) => return Err(error),
             }
@@ -131,8 +147,9 @@ impl KafkaSink {
             let _entered = runtime.enter();
             drop(send.send(commit()));
         });
-        thread
-            .map_err(|error| SinkError::retry(format!("cannot start a thread for the Kafka transaction: {error}")))?;
+        thread.map_err(|error| {
+            Fault::local(format!("cannot start a thread for the Kafka transaction: {error}")).into_retry()
+        })?;
 
         let delivery_timeout = transaction_timeout(&self.options);
         let is_stuck = |idle| match watchdog.step() {
@@ -145,8 +162,15 @@ impl KafkaSink {
         };
         let (transactor, refused) = match watchdog.watch(self.health.as_ref(), is_stuck, result).await {
             Some(Ok(result)) => result?,
-            Some(Err(_)) => return Err(SinkError::fatal("the Kafka transaction has panicked; see the log").into()),
-            None => return Err(SinkError::retry(format!("{}; replacing the producer", watchdog.describe())).into()),
+            Some(Err(_)) => {
+                let fault = Fault::local("the Kafka transaction has panicked; see the log".to_owned());
+                return Err(fault.into_fatal().into());
+            }
+            None => {
+                let fault = watchdog.fault();
+                let message = format!("{}; replacing the producer", fault.message);
+                return Err(Fault { message, ..fault }.into_retry().into());
+            }
         };
         self.transactor = Some(transactor);
         self.has_failed = false;
@@ -316,14 +340,14 @@ impl Sink for KafkaSink {
         // The producer is put back only after a success, so a retry sees no reports of this attempt.
         let (producer, watchdog) = match self.producer.take() {
             Some(producer) => producer,
-            None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
+            None => self.connect().await.map_err(Fault::into_retry)?,
         };
         watchdog.enter(Step::Deliver);
         let delivery = self.deliver(&producer, values.chunks(self.layout.input.len()).collect(), rejects);
         // Replacing this producer could write its rows twice.
         let delivered = watchdog.watch(self.health.as_ref(), |_| false, delivery).await;
-        let must_shrink = delivered.ok_or_else(|| SinkError::retry(watchdog.describe()))?;
-        let must_shrink = must_shrink.map_err(|fault| SinkError::retry(fault.message))?;
+        let must_shrink = delivered.ok_or_else(|| watchdog.fault().into_retry())?;
+        let must_shrink = must_shrink.map_err(Fault::into_retry)?;
         if !(must_shrink && producer::shrink_batches(Arc::make_mut(&mut self.options))) {
             self.producer = Some((producer, watchdog));
         }

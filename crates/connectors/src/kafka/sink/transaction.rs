@@ -27,6 +27,7 @@ use super::outcome::{self, Outcome};
 use super::producer::{self, SMALL_BATCH_BYTES, is_too_large};
 use super::watchdog::{Step, Watchdog};
 use crate::marker::Marker;
+use crate::outage::Fault;
 use crate::pace::Pace;
 
 /// A sink cannot tell whether Kafka has the rows of a commit.
@@ -156,7 +157,7 @@ impl Transactor {
         if !rows.is_empty() {
             self.client.enter(Step::Connect).map_err(|error| self.client.failure(&error))?;
             let count = self.client.watchdog.link.count_partitions(self.client.producer.client(), &self.client.topic);
-            batch.partitions = count.map_err(|fault| SinkError::retry(fault.message))?;
+            batch.partitions = count.map_err(Fault::into_retry)?;
         }
         if is_restored && latest.is_none() && !rows.is_empty() {
             self.check_expiry(marker, &batch).map_err(|error| self.client.failure(&error))?;

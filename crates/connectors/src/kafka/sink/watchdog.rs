@@ -9,7 +9,7 @@ use squall_types::lock;
 use tokio::time::{Instant, timeout};
 
 use crate::kafka::link::Link;
-use crate::outage::SLOW;
+use crate::outage::{Fault, SLOW};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -54,32 +54,34 @@ impl Watchdog {
     }
 
     /// Describes the likely reason why the current step does not end.
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn fault(&self) -> Fault {
         if self.link.has_failed() {
-            return self.link.unreachable().message;
+            return self.link.unreachable();
         }
         let (brokers, step) = (&self.brokers, self.step());
         let unanswered = |request: &str, suspects: &str| {
-            format!("Kafka at {brokers} has not answered {request}; check the brokers{suspects} and the network")
+            Fault::silent(format!(
+                "Kafka at {brokers} has not answered {request}; check the brokers{suspects} and the network"
+            ))
         };
         // The brokers have just answered a request for metadata.
         let no_coordinator = |kind: &str, setting: &str| {
-            format!(
+            Fault::outage(format!(
                 "Kafka at {brokers} is reachable, but has no {kind} coordinator ready; check that the brokers' \
                  `{setting}` (3 by default) is at most their number ({}), or set `exactly_once = false`",
                 self.link.counts().0
-            )
+            ))
         };
         match step {
-            Step::Connect => unanswered("a request for metadata", ""),
+            Step::Connect => Fault { kind: self.link.unreachable_kind(), ..unanswered("a request for metadata", "") },
             Step::InitTransactions => no_coordinator("transaction", "transaction.state.log.replication.factor"),
             Step::ReadMarker => no_coordinator("group", "offsets.topic.replication.factor"),
             Step::Deliver => unanswered("a batch of messages", ", their produce quotas"),
             Step::WriteMarker => unanswered("a commit of offsets", ""),
-            Step::Verify => format!(
+            Step::Verify => Fault::outage(format!(
                 "Kafka at {brokers} has not answered whether a transaction has ended; check the brokers, and whether \
                  another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`)"
-            ),
+            )),
             Step::EndTransaction => unanswered("the end of a transaction", ""),
         }
     }
@@ -106,7 +108,7 @@ impl Watchdog {
                 self.link.abandon();
                 break None;
             } else if since.elapsed() >= SLOW {
-                health.inspect(|health| health.problem(&self.describe()));
+                health.inspect(|health| self.fault().report_problem(health));
             }
         };
         health.inspect(|health| health.clear());

@@ -14,7 +14,7 @@ use squall_types::lock;
 use super::Start;
 use super::position::Position;
 use super::task::{Found, Shared, Topic};
-use crate::kafka::link::{Link, offsets};
+use crate::kafka::link::{Link, kind_of, offsets};
 use crate::outage::{Fault, SLOW};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -182,7 +182,10 @@ impl Monitor<'_> {
     fn committed(&self, group: &str, numbers: impl Iterator<Item = i32>) -> Result<Offsets, Fault> {
         let list = self.list(numbers.map(|number| (number, Offset::Invalid)));
         let committed = list.and_then(|list| offsets(&self.consumer.committed_offsets(list, SLOW)?));
-        committed.map_err(|error| Fault::outage(format!("cannot read the offsets of the group `{group}`: {error}")))
+        committed.map_err(|error| {
+            let message = format!("cannot read the offsets of the group `{group}`: {error}");
+            Fault::new(kind_of(error.rdkafka_error_code()), message)
+        })
     }
 
     pub(super) fn list(&self, offsets: impl IntoIterator<Item = (i32, Offset)>) -> KafkaResult<TopicPartitionList> {
@@ -207,9 +210,11 @@ impl Monitor<'_> {
             }
             match self.list(acked).and_then(|list| self.consumer.commit(&list, CommitMode::Sync)) {
                 Ok(()) => self.shared.commit_health.clear(),
-                Err(error) => self.shared.commit_health.problem(&format!(
-                    "cannot commit offsets to the group `{group}`: {error}; check that no other consumer uses the group"
-                )),
+                Err(error) => {
+                    let advice = "check that no other consumer uses the group";
+                    let message = format!("cannot commit offsets to the group `{group}`: {error}; {advice}");
+                    self.shared.commit_health.problem_of(kind_of(error.rdkafka_error_code()), &message);
+                }
             }
         }
     }

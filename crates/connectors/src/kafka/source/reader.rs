@@ -13,7 +13,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset};
-use squall::RecordBatch;
+use squall::{ProblemKind, RecordBatch};
 use squall_formats::pool::Jobs;
 use squall_types::{Backoff, lock};
 
@@ -24,7 +24,7 @@ use super::position::{Fingerprint, Position, Read};
 use super::task::{Event, Shared};
 use crate::backoff::jittered;
 use crate::kafka::client::Detached;
-use crate::kafka::link::{Link, offsets};
+use crate::kafka::link::{Link, kind_of, offsets};
 use crate::outage::Fault;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -61,7 +61,9 @@ pub(super) fn run(shared: &Arc<Shared>, layout: Arc<Layout>, jobs: Jobs<(i32, Ev
         let mut reader = Reader { monitor, layout, jobs, partitions, chunk: None, failed_at: None, backoff };
         // The scope waits for the monitor threads, so a panic would otherwise go unnoticed until the task stops.
         if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run())).is_err() {
-            shared.fetch_health.fatal("the thread that reads from Kafka has panicked; see the log");
+            shared
+                .fetch_health
+                .fatal_of(ProblemKind::Local, "the thread that reads from Kafka has panicked; see the log");
         }
     });
     // Dropping the consumer does the same, but in steps of 100 ms.
@@ -235,6 +237,9 @@ impl Reader<'_> {
                 shared.report_registry(outcome.as_ref().err());
             }
             if outcome.is_ok() {
+                if shared.options.schema_registry.is_some() {
+                    shared.registry_health.prove();
+                }
                 return true;
             }
             delay = backoff.delay();
@@ -283,7 +288,7 @@ impl Reader<'_> {
             self.partitions.entry(number).or_insert(new).paused = wanted.paused;
         }
         if let Err(fault) = self.check_topic_id().and_then(|_| self.follow_leaders()) {
-            return self.retry(&fault.message);
+            return self.retry(fault.kind, &fault.message);
         }
         let count = lock(&self.monitor.shared.topic).partitions;
         for number in self.open_partitions() {
@@ -295,7 +300,7 @@ impl Reader<'_> {
             }
         }
         if let Err(error) = self.fetch_only(|number, it| !it.paused && !it.ended && (number as usize) < count) {
-            self.retry(&error.to_string());
+            self.retry(kind_of(error.rdkafka_error_code()), &error.to_string());
         }
     }
 
@@ -364,15 +369,15 @@ impl Reader<'_> {
                     | RDKafkaErrorCode::GroupAuthorizationFailed,
                 ),
             ) => {}
-            _ => self.retry(&error.to_string()),
+            _ => self.retry(kind_of(error.rdkafka_error_code()), &error.to_string()),
         }
     }
 
     /// Reports an error, and fetches again from the last messages received. librdkafka may skip a batch that it cannot
     /// read.
-    fn retry(&mut self, cause: &str) {
+    fn retry(&mut self, kind: ProblemKind, cause: &str) {
         let shared = self.monitor.shared;
-        shared.fetch_health.problem(&format!("cannot read the topic `{}`: {cause}", self.monitor.topic()));
+        shared.fetch_health.problem_of(kind, &format!("cannot read the topic `{}`: {cause}", self.monitor.topic()));
         self.failed_at = Some(Instant::now());
         for number in self.open_partitions() {
             self.jobs.send((number, Event::Blocked));
@@ -384,7 +389,9 @@ impl Reader<'_> {
     fn restart_fetching(&mut self) {
         let shared = self.monitor.shared;
         if let Err(error) = self.fetch_only(|_, _| false) {
-            shared.fetch_health.fatal(&format!("the Kafka consumer has failed: {error}; restart the topology"));
+            shared
+                .fetch_health
+                .fatal_of(ProblemKind::Local, &format!("the Kafka consumer has failed: {error}; restart the topology"));
         }
         shared.changed.store(true, Ordering::Release);
     }
@@ -407,7 +414,7 @@ impl Reader<'_> {
     fn look_back(&mut self, number: i32) {
         match self.compare_epochs(number) {
             Ok(()) => self.restart_fetching(),
-            Err(fault) => self.retry(&fault.message),
+            Err(fault) => self.retry(fault.kind, &fault.message),
         }
     }
 
@@ -448,7 +455,7 @@ impl Reader<'_> {
     fn recover(&mut self, changed: Option<(i32, i64)>) {
         match self.find_losses(changed) {
             Ok(()) => self.restart_fetching(),
-            Err(fault) => self.retry(&fault.message),
+            Err(fault) => self.retry(fault.kind, &fault.message),
         }
     }
 

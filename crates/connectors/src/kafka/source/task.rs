@@ -105,7 +105,7 @@ pub(super) struct Shared {
     pub connection_health: HealthReporter,
     pub commit_health: HealthReporter,
     pub fetch_health: HealthReporter,
-    registry_health: HealthReporter,
+    pub registry_health: HealthReporter,
     pub losses: Losses,
     waker: SpoutWaker,
 }
@@ -119,8 +119,7 @@ impl Shared {
                 *lock(&self.answered) = Instant::now();
                 self.connection_health.clear();
             }
-            Err(fault) if fault.is_setup => self.connection_health.fatal(&fault.message),
-            Err(fault) => self.connection_health.problem(&fault.message),
+            Err(fault) => fault.report(&self.connection_health),
         }
         self.waker.wake();
     }
@@ -130,8 +129,7 @@ impl Shared {
         self.stalled.store(error.is_some(), Ordering::Relaxed);
         match error {
             None => self.registry_health.clear(),
-            Some(error) if error.is_setup => self.registry_health.fatal(&error.message),
-            Some(error) => self.registry_health.problem(&error.message),
+            Some(error) => Fault::from(error.clone()).report(&self.registry_health),
         }
         self.waker.wake();
     }
@@ -299,6 +297,11 @@ impl Source for KafkaSource {
             registry_health: context.health(),
             waker: context.waker(),
         });
+        // The schema registry is first asked for the schema of a message.
+        if self.options.schema_registry.is_some() {
+            shared.registry_health.await_proof();
+        }
+
         let (for_reader, layout) = (shared.clone(), self.layout.clone());
         let reader = thread::Builder::new().name("kafka-reader".to_owned()).spawn(move || {
             reader::run(&for_reader, layout, jobs);

@@ -17,7 +17,8 @@ use tokio_postgres::config::{self, Host, SslMode, SslNegotiation};
 use tokio_rustls::TlsConnector;
 
 use super::wire::{Client, Cursor, Error, NO_PRIVILEGE, Socket};
-use crate::outage::Fault;
+use crate::outage::{Fault, is_tls_error};
+use crate::postgres::connection::unreachable;
 use crate::postgres::names::quote;
 use crate::postgres::url::Url;
 
@@ -58,17 +59,21 @@ pub(super) enum Mode {
 
 /// Resolves the secrets, and connects to the first host that is not a standby.
 pub(super) async fn connect(url: &Secret, password: Option<&Secret>, mode: Mode) -> Result<Client, Fault> {
-    let resolve = |secret: &Secret| secret.resolve().map_err(|error| Fault::setup(error.to_string()));
-    let url = Url::parse(&resolve(url)?).map_err(|error| Fault::setup(format!("invalid `url`: {error}")))?;
+    let resolve = |secret: &Secret| secret.resolve().map_err(Fault::invalid);
+    let url = Url::parse(&resolve(url)?).map_err(|error| Fault::invalid(format!("invalid `url`: {error}")))?;
     let password = password.map(resolve).transpose()?;
     let mut faults = Vec::new();
     for mut config in url.hosts() {
         password.iter().for_each(|password| _ = config.password(password));
         let limit = config.get_connect_timeout().copied().unwrap_or(Duration::MAX);
+        // The limit includes the login, but a server that accepts connections rarely stalls there.
+        let timeout_kind = unreachable(&config);
         match tokio::time::timeout(limit, Box::pin(connect_to_primary(&url, config, mode))).await {
             Ok(Ok(client)) => return Ok(client),
             Ok(Err(fault)) => faults.push(fault),
-            Err(_) => faults.push(Fault::outage(format!("the server has not answered for {} s", limit.as_secs()))),
+            Err(_) => {
+                faults.push(Fault::new(timeout_kind, format!("the server has not answered for {} s", limit.as_secs())))
+            }
         }
     }
     Err(url.unreachable(faults))
@@ -90,7 +95,7 @@ async fn connect_to_primary(url: &Url, mut config: Config, mode: Mode) -> Result
 
 async fn log_in(url: &Url, config: &Config, mode: Mode) -> Result<Client, Fault> {
     let user = config.get_user().map(str::to_owned).or_else(|| std::env::var("USER").ok());
-    let user = user.ok_or_else(|| Fault::setup("the URL has no user name".to_owned()))?;
+    let user = user.ok_or_else(|| Fault::invalid("the URL has no user name"))?;
     let (socket, binding) = open_socket(url, config).await?;
     let mut client = Client::new(socket, url.address());
     let optional = [
@@ -104,7 +109,7 @@ async fn log_in(url: &Url, config: &Config, mode: Mode) -> Result<Client, Fault>
     frontend::startup_message(parameters, &mut client.output).map_err(Error::from)?;
     authenticate(&mut client, config, &user, binding).await?;
     match client.receive(b"Z").await {
-        Err(Error { code, message }) if code == NO_PRIVILEGE && mode == Mode::Replication => {
+        Err(Error { code, message, .. }) if code == NO_PRIVILEGE && mode == Mode::Replication => {
             Err(Fault::setup(format!("{message}; the role needs: ALTER ROLE {} REPLICATION;", quote(&user))))
         }
         ready => Ok(ready.map(|_| client)?),
@@ -115,15 +120,16 @@ async fn log_in(url: &Url, config: &Config, mode: Mode) -> Result<Client, Fault>
 async fn open_socket(url: &Url, config: &Config) -> Result<(Box<dyn Socket>, Option<Vec<u8>>), Fault> {
     let port = config.get_ports().first().copied().unwrap_or(5432);
     let address = config.get_hostaddrs().first().map(ToString::to_string);
+    let not_opened = |error: std::io::Error| Fault::new(unreachable(config), error.to_string());
     let name = match config.get_hosts().first() {
         Some(Host::Unix(folder)) => {
-            let socket = UnixStream::connect(folder.join(format!(".s.PGSQL.{port}"))).await.map_err(Error::from)?;
+            let socket = UnixStream::connect(folder.join(format!(".s.PGSQL.{port}"))).await.map_err(not_opened)?;
             return Ok((Box::new(socket), None));
         }
         Some(Host::Tcp(name)) => name.clone(),
         None => address.clone().unwrap_or_default(),
     };
-    let mut socket = TcpStream::connect((address.as_deref().unwrap_or(&name), port)).await.map_err(Error::from)?;
+    let mut socket = TcpStream::connect((address.as_deref().unwrap_or(&name), port)).await.map_err(not_opened)?;
     socket.set_nodelay(true).map_err(Error::from)?;
     // Creating a slot can wait for any time, so only keepalives reveal a server that has disappeared.
     if config.get_keepalives() {
@@ -147,11 +153,11 @@ async fn open_socket(url: &Url, config: &Config) -> Result<(Box<dyn Socket>, Opt
             _ => return Err(Error::malformed().into()),
         }
     }
-    let connector = TlsConnector::from(Arc::new(url.tls.config().map_err(Fault::setup)?));
-    let name = ServerName::try_from(name).map_err(|error| Fault::setup(error.to_string()))?;
-    let socket = connector.connect(name, socket).await.map_err(|error| Fault {
-        is_setup: error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some(),
-        message: format!("the TLS handshake failed: {error}"),
+    let connector = TlsConnector::from(Arc::new(url.tls.config().map_err(Fault::invalid)?));
+    let name = ServerName::try_from(name).map_err(Fault::invalid)?;
+    let socket = connector.connect(name, socket).await.map_err(|error| {
+        let message = format!("the TLS handshake failed: {error}");
+        if is_tls_error(&error) { Fault::setup(message) } else { Fault::silent(message) }
     })?;
     let binding = socket.get_ref().1.peer_certificates().and_then(|chain| end_point_hash(chain.first()?));
     Ok((Box::new(socket), binding))

@@ -205,7 +205,7 @@ fn unpublished(tables: &[Published]) -> String {
 /// Runs a statement that creates or alters the publication.
 async fn execute(client: &mut Client, statement: &str) -> Result<(), Fault> {
     client.execute(statement).await.map_err(|error| match error {
-        Error { code, message } if code == NO_PRIVILEGE || code == READ_ONLY => {
+        Error { code, message, .. } if code == NO_PRIVILEGE || code == READ_ONLY => {
             Fault::setup(format!("cannot publish the tables: {message}; run as their owner: {statement}"))
         }
         error => error.into(),

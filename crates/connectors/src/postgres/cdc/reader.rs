@@ -206,9 +206,10 @@ impl Reader {
             let fault = match self.connect().await {
                 Ok(client) => {
                     let client = open.insert(client);
-                    let Err(Fault { message, is_setup }) = self.read(client).await;
-                    let message = format!("cannot read changes from PostgreSQL at {}: {message}", client.address);
-                    Fault { message, is_setup }
+                    let Err(fault) = self.read(client).await;
+                    let message =
+                        format!("cannot read changes from PostgreSQL at {}: {}", client.address, fault.message);
+                    Fault { message, ..fault }
                 }
                 Err(fault) => fault,
             };
@@ -218,12 +219,12 @@ impl Reader {
                 // position, a checkpoint can take it at any time.
                 let has_position = !self.position.slot.is_empty() || self.link.read.load(Ordering::Relaxed) != 0;
                 if !(self.link.is_durable && has_position) {
+                    // The end of a slow request has cleared the report, and the source must not look healthy meanwhile.
+                    self.link.health.begin_opening();
                     self.undo().await;
                 }
-                self.link.health.fatal(&fault.message);
-            } else {
-                self.link.health.problem(&fault.message);
             }
+            fault.report(&self.link.health);
 
             let delay = self.backoff.delay();
             tracing::debug!(?delay, cause = fault.message, "reconnecting to PostgreSQL");
@@ -284,7 +285,7 @@ impl Reader {
             SLOW.as_secs()
         );
         let inspect = Box::pin(self.inspect(client));
-        let (mut setup, state) = report_if_slow(Some(&link.health), || slow.clone(), inspect).await?;
+        let (mut setup, state) = report_if_slow(Some(&link.health), || Fault::silent(slow.clone()), inspect).await?;
         let slot = &setup.slot;
         setup.confirmed = match state {
             Some(state) if !state.is_lost => state.confirmed,
@@ -404,7 +405,8 @@ impl Reader {
         client.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
         let options = format!("{slot} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT");
         let lsn = slot::create(client, &self.link.health, &options).await?;
-        let waiting = || "the snapshot waits for a lock on a table; pg_locks lists its holder".to_owned();
+        let waiting =
+            || Fault::outage("the snapshot waits for a lock on a table; pg_locks lists its holder".to_owned());
         for table in &tables {
             report_if_slow(Some(&self.link.health), waiting, snapshot::lock(client, table)).await?;
         }
@@ -447,7 +449,7 @@ impl Reader {
 
     async fn stream(&mut self, client: &mut Client, setup: &Setup, watcher: &Watcher<'_>) -> Result<Infallible, Fault> {
         // The next connection's checks decide whether an error from the server needs an operator.
-        let lost = |error: Error| Fault::outage(error.message);
+        let lost = Error::into_outage;
         let (start, decoded) = (self.decoder.begin_stream(setup.confirmed), self.decoder.lsn());
         let command = format!(
             "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names {})",
@@ -512,7 +514,7 @@ impl Reader {
                 filled = client.fill() => received_at = filled.map(|()| Instant::now()).map_err(lost)?,
             }
             if received_at.elapsed() >= MAX_SILENCE {
-                return Err(Fault::outage(format!("the server has sent nothing for {} s", MAX_SILENCE.as_secs())));
+                return Err(Fault::silent(format!("the server has sent nothing for {} s", MAX_SILENCE.as_secs())));
             }
         }
     }

@@ -47,11 +47,11 @@ pub(super) async fn check_not_ahead(client: &mut Client, name: &str, lsn: u64) -
 pub(super) async fn create(client: &mut Client, health: &HealthReporter, options: &str) -> Result<u64, Error> {
     let address = client.address.clone();
     let waiting = || {
-        format!(
+        Fault::outage(format!(
             "PostgreSQL at {address} has not created a replication slot after {} s; it waits for all open \
              transactions, which pg_stat_activity lists",
             SLOW.as_secs()
-        )
+        ))
     };
     let command = format!("CREATE_REPLICATION_SLOT {options}");
     let [_, lsn] = report_if_slow(Some(health), waiting, client.query_one(&command)).await?;

@@ -23,13 +23,13 @@ pub(super) async fn lock(client: &mut Client, Published { table, columns, .. }: 
     // A query takes the same locks as `LOCK`, which would need a privilege on the whole table.
     let names = quote_all(columns.iter().map(|column| &column.name));
     match client.execute(&format!("SELECT {names} FROM {} LIMIT 0", table.with_partitions())).await {
-        Err(Error { code, message }) if code == NO_PRIVILEGE => {
+        Err(Error { code, message, .. }) if code == NO_PRIVILEGE => {
             let has_column_grants = table.columns.iter().any(|column| column.is_readable);
             let list = if has_column_grants { format!(" ({names})") } else { String::new() };
             return Err(Fault::setup(format!("{message}; run: GRANT SELECT{list} ON {name} TO {role};")));
         }
         // A migration may have renamed the table or a column since the catalog was read.
-        result => result.map_err(|error| Fault::outage(error.message))?,
+        result => result.map_err(Error::into_outage)?,
     }
 
     if was_rewritten(client, table).await? {

@@ -90,10 +90,11 @@ impl Watcher<'_> {
             match self.limited(slow, Box::pin(check)).await {
                 Ok(true) => {
                     is_at_risk = true;
-                    self.health.problem(&format!(
+                    let message = format!(
                         "the replication slot `{}` is about to lose log; raise max_slot_wal_keep_size",
                         self.slot
-                    ));
+                    );
+                    Fault::outage(message).report(self.health);
                 }
                 Ok(false) if std::mem::take(&mut is_at_risk) => self.health.clear(),
                 Ok(false) => {}
@@ -130,8 +131,9 @@ impl Watcher<'_> {
 
     /// Reports `slow` while a check takes long, and fails if it times out.
     async fn limited<T>(&self, slow: String, check: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-        let result = report_if_slow(Some(self.health), || slow.clone(), timeout(WATCH_TIMEOUT, check)).await;
-        result.map_err(|_| Fault::outage(format!("the server has not answered for {} s", WATCH_TIMEOUT.as_secs())))?
+        let result =
+            report_if_slow(Some(self.health), || Fault::silent(slow.clone()), timeout(WATCH_TIMEOUT, check)).await;
+        result.map_err(|_| Fault::silent(format!("the server has not answered for {} s", WATCH_TIMEOUT.as_secs())))?
     }
 
     /// Updates the gauges. Returns `true` if the server's next checkpoint would remove log that the slot needs.
@@ -156,7 +158,7 @@ impl Watcher<'_> {
     async fn check_tables(&self, client: &mut Client) -> Result<(), Fault> {
         // A migration that commits between two queries can look like an error of the setup.
         let tables = publication::read(client, self.plan, &Loaded::origins(self.tables), self.publication).await;
-        let tables = tables.map_err(|fault| Fault::outage(fault.message))?;
+        let tables = tables.map_err(|fault| Fault { is_setup: false, ..fault })?;
 
         match Loaded::of(&self.plan.spouts, &tables).iter().zip(self.tables).all(|(now, then)| now.is_like(then)) {
             true => Ok(()),

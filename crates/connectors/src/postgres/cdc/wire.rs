@@ -4,9 +4,11 @@ use std::io;
 use std::str::FromStr;
 
 use bytes::{Buf, BufMut, BytesMut};
+use squall::ProblemKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::outage::Fault;
+use crate::postgres::connection::refusal_kind;
 
 /// The server cannot build a longer message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
@@ -25,11 +27,23 @@ pub(super) struct Error {
     /// The SQLSTATE, or empty if the error is not the server's.
     pub code: String,
     pub message: String,
+    pub kind: ProblemKind,
 }
 
 impl Error {
+    /// Creates an error about an answer that cannot be used.
     pub fn new(message: impl ToString) -> Self {
-        Self { code: String::new(), message: message.to_string() }
+        Self { code: String::new(), message: message.to_string(), kind: ProblemKind::Refused }
+    }
+
+    /// Creates an error about a connection that has ended.
+    fn lost(message: impl ToString) -> Self {
+        Self { kind: ProblemKind::Silent, ..Self::new(message) }
+    }
+
+    /// Returns a fault that does not need an operator, whatever the code.
+    pub fn into_outage(self) -> Fault {
+        Fault::new(self.kind, self.message)
     }
 
     pub fn malformed() -> Self {
@@ -43,21 +57,22 @@ impl Error {
             found.map(|text| String::from_utf8_lossy(text).trim_end_matches('.').to_owned())
         };
         let (code, texts) = (field(b'C').unwrap_or_default(), Vec::from_iter((*b"MDH").into_iter().filter_map(field)));
-        Self { message: format!("{} (SQLSTATE {code})", texts.join(": ")), code }
+        let kind = refusal_kind(&code, &field(b'R').unwrap_or_default());
+        Self { message: format!("{} (SQLSTATE {code})", texts.join(": ")), code, kind }
     }
 }
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
-        Self::new(error)
+        if crate::outage::is_tls_error(&error) { Self::new(error) } else { Self::lost(error) }
     }
 }
 
 impl From<Error> for Fault {
-    fn from(Error { code, message }: Error) -> Self {
+    fn from(Error { code, message, kind }: Error) -> Self {
         // 42710: another process has just created the same object. 53400: all replication slots are taken.
         let is_setup = ["0A", "22", "28", "3D", "3F", "42", "53400"].iter().any(|class| code.starts_with(class));
-        Self { message, is_setup: is_setup && code != "42710" }
+        Self { is_setup: is_setup && code != "42710", ..Self::new(kind, message) }
     }
 }
 
@@ -142,7 +157,7 @@ impl Client {
         self.input.advance(std::mem::take(&mut self.returned));
         self.input.reserve(READ_BYTES);
         match self.socket.read_buf(&mut self.input).await? {
-            0 => Err(Error::new("the server closed the connection")),
+            0 => Err(Error::lost("the server closed the connection")),
             _ => Ok(()),
         }
     }
