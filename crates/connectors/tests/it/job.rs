@@ -338,6 +338,20 @@ impl Bolt for Gate {
     }
 }
 
+/// Adds a source if there are `settings`, and otherwise a sink that reads `columns` from `inputs`. Returns the columns.
+pub fn add_connector(
+    topology: &mut TopologyBuilder,
+    id: &str,
+    options: &Value,
+    settings: Option<SourceSettings>,
+    columns: Vec<Column>,
+    inputs: &[(&str, &str)],
+) -> Vec<Column> {
+    let mut adder = Adder { topology, id, options, settings, columns, inputs };
+    registry::visit(&mut adder);
+    adder.columns
+}
+
 fn build(spec: &Spec) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("job");
     if spec.checkpoints {
@@ -353,12 +367,7 @@ fn build(spec: &Spec) -> TopologyBuilder {
     if let Some(idle_after) = spec.idle_after {
         settings.event_time = settings.event_time.map(|it| it.idle_after(idle_after));
     }
-    let add = |topology: &mut TopologyBuilder, id, options, settings, columns, inputs: &[(&str, &str)]| {
-        let mut adder = Adder { topology, id, options, settings, columns, inputs };
-        registry::visit(&mut adder);
-        adder.columns
-    };
-    let mut columns = add(&mut topology, "source", &spec.source, Some(settings), Vec::new(), &[]);
+    let mut columns = add_connector(&mut topology, "source", &spec.source, Some(settings), Vec::new(), &[]);
     topology.set_tasks("source", spec.tasks.unwrap_or(1)).unwrap();
     let has_upserts = topology.topology().components.iter().any(|it| it.id.as_str() == UPSERTS);
     columns.extend(spec.shows_changes.then(|| Column::new(squall::CHANGE, squall::DataType::Json)));
@@ -367,11 +376,18 @@ fn build(spec: &Spec) -> TopologyBuilder {
         let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
         topology.bolt("gate", move || Gate(names.clone())).global(source);
     }
-    add(&mut topology, "sink", &spec.sink, None, columns, &[(if spec.gated { "gate" } else { source }, "default")]);
+    add_connector(
+        &mut topology,
+        "sink",
+        &spec.sink,
+        None,
+        columns,
+        &[(if spec.gated { "gate" } else { source }, "default")],
+    );
     let rejected = json!({ "type": "file", "path": "rejected.json", "if_exists": "append" });
     let mut inputs = vec![("source", squall::REJECTED), ("sink", squall::REJECTED)];
     inputs.extend(has_upserts.then_some((UPSERTS, squall::REJECTED)));
-    add(&mut topology, "rejected", &rejected, None, squall::rejected_columns(), &inputs);
+    add_connector(&mut topology, "rejected", &rejected, None, squall::rejected_columns(), &inputs);
     topology
 }
 

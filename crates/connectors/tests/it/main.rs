@@ -13,6 +13,8 @@ mod job;
 mod kafka;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "default")]
+mod problems;
 #[cfg(any(feature = "kafka", feature = "postgres"))]
 mod released;
 #[cfg(feature = "s3")]

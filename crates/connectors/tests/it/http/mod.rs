@@ -1,4 +1,4 @@
 //! The HTTP sink against a scripted server, and the Alertmanager sink against the real one.
 
-mod alertmanager;
+pub mod alertmanager;
 mod sink;

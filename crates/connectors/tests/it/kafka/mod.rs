@@ -80,6 +80,8 @@ fn source_and_sink() {
     avro::schema_ids_are_read_from_headers(&kafka);
     #[cfg(all(feature = "avro", feature = "protobuf"))]
     avro::the_source_reads_what_the_sink_has_registered(&kafka);
+    #[cfg(feature = "default")]
+    crate::problems::kafka_refuses_a_password_or_a_topic(&kafka);
     sink::retries_neither_repeat_nor_reorder(&kafka);
     let readers = epochs::Readers::before_a_restart(&kafka);
     kafka.enable_acls();

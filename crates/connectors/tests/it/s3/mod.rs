@@ -41,4 +41,6 @@ fn on_seaweedfs() {
         source::tasks_share_objects_that_overlap_in_event_time,
         source::a_damaged_object_is_reported_until_it_is_replaced,
     );
+    #[cfg(feature = "default")]
+    crate::problems::s3_refuses_a_key_or_a_bucket(&server);
 }
