@@ -214,7 +214,7 @@ impl Worker {
                 self.reports = desired.slots.iter().map(|slot| self.report(slot)).collect();
                 self.slots.fetch_add(self.reports.len() as u64, Ordering::Relaxed);
             }
-            Down::Welcome(_) | Down::Probe(_) => {}
+            Down::Welcome(_) | Down::Probe(_) | Down::ServerProbe(_) => {}
         }
     }
 

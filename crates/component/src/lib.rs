@@ -77,5 +77,6 @@ pub use squall_types::{
     KeyGroup, Map, NestedType, OwnedTuple, RowError, RowWriter, Schema, Str, StreamId, TaskId, Timestamp, ToValue,
     Tuple, Value, duration,
 };
+pub use squall_types::{ProblemKind, ServerAddress};
 pub use task::{Fencing, FencingToken, Sleeper};
 pub use token::Token;

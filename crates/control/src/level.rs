@@ -2,6 +2,7 @@
 
 use squall_types::cluster::FeatureLevel;
 
+use crate::registry::RegistryCommand;
 use crate::{Audit, Command, RollbackReason, UpgradeStep};
 
 /// The highest feature level that a build supports. This is the newest level, unless the build is held at an older one.
@@ -15,7 +16,10 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(9);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(10);
+
+    /// The first level at which a new value of a secret is [tried](crate::registry::SecretUse) before it replaces the old one.
+    pub const SECRET_TRIALS: FeatureLevel = FeatureLevel::new(10);
 
     /// The first level with the [registry](crate::registry), and with pipelines that the masters compile.
     pub const REGISTRY: FeatureLevel = FeatureLevel::new(9);
@@ -122,7 +126,10 @@ impl Command {
             Self::RewindClock(_) => Supported::CLOCK_REWIND,
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordIncarnations { .. } => Supported::UPGRADES,
             Self::Autoscale(_) | Self::Scale(_) => Supported::AUTOSCALING,
-            Self::Registry(_) => Supported::REGISTRY,
+            Self::Registry(command) => match **command {
+                RegistryCommand::RollOutSecret(_) | RegistryCommand::StepSecrets(_) => Supported::SECRET_TRIALS,
+                _ => Supported::REGISTRY,
+            },
             Self::Audit(Audit::Healing { .. } | Audit::HealingFailed { .. }) => Supported::HEALING,
             Self::SwapCell(_) => Supported::CELLS,
         }

@@ -395,9 +395,12 @@ impl SlotController {
                 _ => self.health.is_busy(),
             },
             issues: self.health.issues().into_iter().map(issue).collect(),
-            unreached,
+            unreached: Vec::new(),
+            unreached_slots: Vec::new(),
             failed_generations: 0,
         };
+        crate::stats::add_unreached(&mut beat, unreached);
+
         if let State::Generations(generations) = &self.state {
             let warnings = generations.report(&mut beat);
             beat.issues.extend(warnings.into_iter().map(issue));

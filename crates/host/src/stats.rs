@@ -5,8 +5,9 @@ use squall_component::health::Severity;
 use squall_component::metrics::{
     ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot, UserSnapshotExt as _,
 };
-use squall_proto::v1;
+use squall_proto::{internal, v1};
 use squall_runtime::Traffic;
+use squall_types::cluster::SlotId;
 use squall_types::{Spread, codes};
 
 /// Converts a slot's metrics. The daemon adds the slot's identity.
@@ -15,6 +16,14 @@ pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Tra
     let components = here.map(|(it, status)| component(it, status, snapshot.at_ns)).collect();
     let Traffic { slots_lost, refused, .. } = traffic;
     fitting(v1::SlotStats { at_ns: snapshot.at_ns, components, slots_lost, refused, ..v1::SlotStats::default() })
+}
+
+/// Adds the peers that a slot cannot reach to its heartbeat.
+pub(super) fn add_unreached(beat: &mut internal::Beat, unreached: Vec<(SlotId, String)>) {
+    for (slot, text) in unreached {
+        beat.unreached_slots.push((&slot).into());
+        beat.unreached.push(text);
+    }
 }
 
 /// The size limit of a message with metrics. A larger one would end the slot's stream to its daemon.
@@ -68,11 +77,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         unchanged_ms: age_ms(time.changed_ns),
         previous_ms: age_ms(time.previous_ns),
     });
-    let problem = status.report.clone().map(|it| v1::TaskProblem {
-        task: it.task.get().into(),
-        fatal: it.fatal,
-        cause: it.cause,
-    });
+    let problem = status.report.clone().map(|it| v1::TaskProblem::new(it.task, it.fatal, &it.kind, it.cause));
     let issues = status.issues.iter().map(|it| v1::ComponentIssue {
         health: if it.severity == Severity::Red { v1::Health::Red } else { v1::Health::Amber }.into(),
         code: it.code.number().into(),
@@ -115,6 +120,8 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         event_time: status.mark.map(Into::into),
         task_times: task_times.collect(),
         opening: status.is_opening,
+        proven: status.is_proven,
+        stopped: false,
         problem,
         issues: issues.collect(),
         task_loads: status.task_loads.iter().map(task_load).collect(),

@@ -2908,6 +2908,9 @@ pub struct Beat {
     /// True if the spouts may emit. Unset until the topology runs.
     #[prost(bool, optional, tag = "12")]
     pub active: ::core::option::Option<bool>,
+    /// The slots that `unreached` describes. Programs before 0.5 leave this empty.
+    #[prost(message, repeated, tag = "13")]
+    pub unreached_slots: ::prost::alloc::vec::Vec<super::super::v1::Slot>,
     /// For the coordinator of checkpoints: generations that a component ended since the last commit. Since level 5.
     #[prost(uint32, tag = "30")]
     pub failed_generations: u32,

@@ -39,7 +39,7 @@ pub struct ErrorDetail {
     pub leader: ::prost::alloc::string::String,
 }
 /// A health issue.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Concern {
     #[prost(enumeration = "Health", tag = "1")]
     pub health: i32,
@@ -56,6 +56,14 @@ pub struct Concern {
     /// True if this issue is a consequence. Its cause is the nearest earlier issue in the list for which this is false.
     #[prost(bool, tag = "6")]
     pub consequence: bool,
+    /// For an issue of one of a worker's slots: its topology and the slot. Workers before 0.5 leave these unset.
+    #[prost(string, tag = "7")]
+    pub topology: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "8")]
+    pub slot: ::core::option::Option<Slot>,
+    /// The slots that `slot` cannot reach.
+    #[prost(message, repeated, tag = "9")]
+    pub peers: ::prost::alloc::vec::Vec<Slot>,
 }
 /// An amount of CPU and memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -94,6 +102,18 @@ pub struct WorkerUsage {
     /// The use of each running slot and its child processes, by slot number.
     #[prost(map = "uint32, message", tag = "5")]
     pub slots: ::std::collections::HashMap<u32, Usage>,
+    /// The error, if the worker cannot write to its data directory although that has free space.
+    #[prost(string, tag = "6")]
+    pub write_error: ::prost::alloc::string::String,
+}
+/// The address of a server that a topology uses.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerAddress {
+    /// A name or an IP address, without brackets.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
 }
 /// Identifies a slot on a worker. A slot runs one process of one topology.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -104,7 +124,7 @@ pub struct Slot {
     pub number: u32,
 }
 /// An executor and its placement.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Executor {
     #[prost(string, tag = "1")]
     pub component: ::prost::alloc::string::String,
@@ -526,6 +546,9 @@ pub struct CheckpointStats {
     /// Number of the latest rebuild that has finished, or 0 if none is known.
     #[prost(uint64, tag = "16")]
     pub rebuild: u64,
+    /// The slot that has not accepted its session, if `waiting_for` describes one.
+    #[prost(message, optional, tag = "17")]
+    pub unanswered: ::core::option::Option<Slot>,
 }
 /// The metrics of one component's tasks in one slot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -631,6 +654,12 @@ pub struct ComponentStats {
     /// True while a source or sink has not finished its first attempt to open.
     #[prost(bool, tag = "51")]
     pub opening: bool,
+    /// Whether a server has accepted a row. Set only by a component that needs a row to prove its options and secrets.
+    #[prost(bool, optional, tag = "52")]
+    pub proven: ::core::option::Option<bool>,
+    /// True between generations. The counters are those of tasks that have stopped.
+    #[prost(bool, tag = "53")]
+    pub stopped: bool,
 }
 /// The load of one task since it started in its current lane.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -686,6 +715,66 @@ pub struct TaskProblem {
     pub fatal: bool,
     #[prost(string, tag = "3")]
     pub cause: ::prost::alloc::string::String,
+    #[prost(enumeration = "task_problem::Kind", tag = "4")]
+    pub kind: i32,
+    #[prost(message, optional, tag = "5")]
+    pub address: ::core::option::Option<ServerAddress>,
+}
+/// Nested message and enum types in `TaskProblem`.
+pub mod task_problem {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        /// No TCP connection to `address` could be opened.
+        Unreachable = 1,
+        /// The server does not answer, or has dropped the connection.
+        Silent = 2,
+        /// The server has answered with an error.
+        Refused = 3,
+        /// The server has refused this machine in particular.
+        HostRefused = 4,
+        /// The cause is on the task's own machine.
+        Local = 5,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Unreachable => "KIND_UNREACHABLE",
+                Self::Silent => "KIND_SILENT",
+                Self::Refused => "KIND_REFUSED",
+                Self::HostRefused => "KIND_HOST_REFUSED",
+                Self::Local => "KIND_LOCAL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_UNREACHABLE" => Some(Self::Unreachable),
+                "KIND_SILENT" => Some(Self::Silent),
+                "KIND_REFUSED" => Some(Self::Refused),
+                "KIND_HOST_REFUSED" => Some(Self::HostRefused),
+                "KIND_LOCAL" => Some(Self::Local),
+                _ => None,
+            }
+        }
+    }
 }
 /// An issue that a working task has raised, such as dropped rows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1022,6 +1111,9 @@ pub struct Topology {
     /// The revision of SQL that a pipeline's state needs. 0 if none is recorded.
     #[prost(uint32, tag = "34")]
     pub sql_revision: u32,
+    /// The components with new options or secrets that need a row to prove them, and have had none yet.
+    #[prost(string, repeated, tag = "35")]
+    pub unproven: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The effect of a crash on a sink's output.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3700,12 +3792,18 @@ pub struct SetSecretRequest {
     /// The topologies that get the secret. They need not exist yet. If empty, an existing secret keeps its list.
     #[prost(string, repeated, tag = "4")]
     pub topologies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Erases the previous value at once, and restarts the topologies without a trial. For a value that has leaked.
+    #[prost(bool, tag = "5")]
+    pub erase_old: bool,
+    /// Adds `topologies` to the list of an existing secret, and keeps its value. `value` must be empty.
+    #[prost(bool, tag = "6")]
+    pub grant: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetSecretResponse {
     #[prost(message, optional, tag = "1")]
     pub applied: ::core::option::Option<Applied>,
-    /// The topologies that restart to use the value.
+    /// The topologies that restart to use the value. From feature level 10, they do so in turn.
     #[prost(string, repeated, tag = "2")]
     pub restarted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
@@ -3718,7 +3816,7 @@ pub struct ListSecretsResponse {
     #[prost(message, repeated, tag = "1")]
     pub secrets: ::prost::alloc::vec::Vec<Secret>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Secret {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -3727,6 +3825,78 @@ pub struct Secret {
     /// The time of the last change, in Unix milliseconds.
     #[prost(uint64, tag = "3")]
     pub changed_at_ms: u64,
+    /// The progress of the latest value. Empty once all topologies have passed their trial with it.
+    #[prost(message, repeated, tag = "4")]
+    pub rollout: ::prost::alloc::vec::Vec<SecretUse>,
+}
+/// One topology's part in the roll-out of a secret's value.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecretUse {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+    #[prost(enumeration = "secret_use::State", tag = "2")]
+    pub state: i32,
+    /// The reason for a failed trial.
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `SecretUse`.
+pub mod secret_use {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        /// It has the previous value, and waits for its turn.
+        Waiting = 1,
+        /// It has the previous value until an operator restarts it, because a restart could lose rows or state.
+        NeedsRestart = 2,
+        OnTrial = 3,
+        /// It has the new value, but needs a row to prove it.
+        Unproven = 4,
+        Passed = 5,
+        /// It has returned to the previous value. The others wait.
+        Failed = 6,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Waiting => "STATE_WAITING",
+                Self::NeedsRestart => "STATE_NEEDS_RESTART",
+                Self::OnTrial => "STATE_ON_TRIAL",
+                Self::Unproven => "STATE_UNPROVEN",
+                Self::Passed => "STATE_PASSED",
+                Self::Failed => "STATE_FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_WAITING" => Some(Self::Waiting),
+                "STATE_NEEDS_RESTART" => Some(Self::NeedsRestart),
+                "STATE_ON_TRIAL" => Some(Self::OnTrial),
+                "STATE_UNPROVEN" => Some(Self::Unproven),
+                "STATE_PASSED" => Some(Self::Passed),
+                "STATE_FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteSecretRequest {
@@ -8346,7 +8516,7 @@ pub mod checkpoints_server {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkerMessage {
-    #[prost(oneof = "worker_message::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "worker_message::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<worker_message::Kind>,
 }
 /// Nested message and enum types in `WorkerMessage`.
@@ -8365,6 +8535,8 @@ pub mod worker_message {
         /// One slot's metrics, sent once a second.
         #[prost(message, tag = "5")]
         Stats(super::SlotStats),
+        #[prost(message, tag = "6")]
+        ServerProbeResult(super::ServerProbeResult),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8506,7 +8678,7 @@ pub struct ProbeResult {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MasterMessage {
-    #[prost(oneof = "master_message::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "master_message::Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: ::core::option::Option<master_message::Kind>,
 }
 /// Nested message and enum types in `MasterMessage`.
@@ -8521,6 +8693,8 @@ pub mod master_message {
         Heartbeat(super::MasterHeartbeat),
         #[prost(message, tag = "4")]
         Probe(super::Probe),
+        #[prost(message, tag = "5")]
+        ServerProbe(super::ServerProbe),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8762,6 +8936,22 @@ pub struct Probe {
     /// SHA-256 of the certificate that the slot must present. Empty for a daemon, or a slot without TLS.
     #[prost(bytes = "bytes", tag = "4")]
     pub certificate: ::prost::bytes::Bytes,
+}
+/// Asks a worker to open a TCP connection to a server that a component cannot reach, and to close it without sending data.
+/// Workers before 0.5 do not answer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerProbe {
+    #[prost(message, optional, tag = "1")]
+    pub address: ::core::option::Option<ServerAddress>,
+    #[prost(uint64, tag = "2")]
+    pub timeout_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerProbeResult {
+    #[prost(message, optional, tag = "1")]
+    pub address: ::core::option::Option<ServerAddress>,
+    #[prost(bool, tag = "2")]
+    pub connected: bool,
 }
 /// Generated client implementations.
 pub mod worker_link_client {

@@ -84,7 +84,7 @@ impl v1::ComponentIssue {
             code: self.code_name(),
             cause: printable(&format!("component {component}: {}", self.cause)),
             next_step: printable(&self.next_step),
-            consequence: false,
+            ..v1::Concern::default()
         }
     }
 }

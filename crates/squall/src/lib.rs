@@ -50,6 +50,7 @@ pub use squall_component::{
 pub use squall_component::{CHANGE, Change, StagedOutputs, StagedParts};
 pub use squall_component::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_component::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+pub use squall_component::{ProblemKind, ServerAddress};
 pub use squall_component::{Secret, SecretError};
 pub use squall_derive::Tuple;
 pub use squall_engine::ledger::FailureKind;

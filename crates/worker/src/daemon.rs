@@ -413,7 +413,8 @@ impl Daemon {
         let persist_error = self.persist_error.iter().map(|cause| HealthIssue {
             code: codes::WORKER_DISK,
             cause: cause.clone(),
-            next_step: "free disk space in the worker's data directory".to_owned(),
+            next_step: "free disk space in the worker's data directory, or repair its disk".to_owned(),
+            slot: None,
         });
         let limits_error = self.parts.limits_error.iter().map(|why| HealthIssue {
             code: codes::LIMITS_NOT_KEPT,
@@ -421,6 +422,7 @@ impl Daemon {
             next_step:
                 "delegate a cgroup to the worker (systemd's Delegate=), or unset slots.cpu_percent and slots.memory"
                     .to_owned(),
+            slot: None,
         });
         let concerns = self
             .core

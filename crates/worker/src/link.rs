@@ -12,6 +12,7 @@ use squall_proto::v1::worker_link_client::WorkerLinkClient;
 use squall_proto::v1::worker_message::Kind as Up;
 use squall_proto::v1::{self, MasterMessage, WorkerMessage};
 use squall_types::cluster::{ClusterId, Fingerprint, WorkerIncarnation, WorkerName};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
@@ -138,7 +139,7 @@ impl Link {
             code: issue.code.to_string(),
             cause: issue.cause,
             next_step: issue.next_step.to_owned(),
-            consequence: false,
+            ..v1::Concern::default()
         };
         self.certificate.iter().flat_map(|it| it.issues(Machine.now())).map(concern).collect()
     }
@@ -201,7 +202,7 @@ struct Stream<'a> {
     number: u64,
     /// The extra time for a large message that the master has announced.
     transfer: Duration,
-    probing: JoinSet<v1::ProbeResult>,
+    probing: JoinSet<Up>,
 }
 
 impl Stream<'_> {
@@ -232,7 +233,7 @@ impl Stream<'_> {
                     disconnect
                 }
                 Some(probed) = self.probing.join_next() => {
-                    probed.ok().and_then(|result| self.send(Up::ProbeResult(result)))
+                    probed.ok().and_then(|result| self.send(result))
                 }
                 _ = beats.tick() => self.beat(),
                 Ok(()) = self.link.status.changed() => self.beat(),
@@ -266,7 +267,13 @@ impl Stream<'_> {
             Down::Probe(probe) => {
                 if self.probing.len() < MAX_PROBES {
                     let prober = self.link.prober.clone();
-                    self.probing.spawn(async move { self::probe(&prober, probe).await });
+                    self.probing.spawn(async move { Up::ProbeResult(self::probe(&prober, probe).await) });
+                }
+                None
+            }
+            Down::ServerProbe(probe) => {
+                if self.probing.len() < MAX_PROBES {
+                    self.probing.spawn(async move { Up::ServerProbeResult(probe_server(probe).await) });
                 }
                 None
             }
@@ -336,6 +343,16 @@ async fn probe(prober: &Prober, probe: v1::Probe) -> v1::ProbeResult {
     let slot = Fingerprint::read(&probe.certificate);
     let answered = prober.answers(&probe.address, slot, Duration::from_millis(probe.timeout_ms)).await;
     v1::ProbeResult { id: probe.id, answered }
+}
+
+/// Opens a TCP connection to a topology's server, and closes it without sending data.
+async fn probe_server(probe: v1::ServerProbe) -> v1::ServerProbeResult {
+    let mut connected = false;
+    if let Some(address) = probe.address.as_ref().and_then(v1::ServerAddress::checked) {
+        let connecting = TcpStream::connect((address.host(), address.port()));
+        connected = matches!(timeout(Duration::from_millis(probe.timeout_ms), connecting).await, Ok(Ok(_)));
+    }
+    v1::ServerProbeResult { address: probe.address, connected }
 }
 
 /// Formats a gRPC error as one line.

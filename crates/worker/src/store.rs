@@ -119,6 +119,16 @@ impl Store {
         }
     }
 
+    /// Writes and deletes a small file. Returns the error, unless the disk is only full.
+    pub(crate) fn write_error(&self) -> Option<String> {
+        let path = self.folder.join("write-check");
+        let error = std::fs::write(&path, b"\n").err();
+        let error = error.or(std::fs::remove_file(&path).err())?;
+
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        (!is_full).then(|| format!("cannot write to {}: {error}", self.folder.display()))
+    }
+
     /// Replaces the persisted state atomically.
     pub(crate) fn write(&self, state: &PersistedState) -> io::Result<()> {
         let (path, new) = (self.file(), self.folder.join("memory.new"));

@@ -104,6 +104,7 @@ fn measure(
         usage.disk_size_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
     }
 
+    usage.write_error = store.write_error().unwrap_or_default();
     usage.total = Some(total);
     (usage, times)
 }

@@ -250,6 +250,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
 
 /// Converts a health issue for the masters.
 pub fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
+    let slot = concern.slot.as_ref();
     v1::Concern {
         health: v1::Health::Amber.into(),
         subject: format!("worker {worker}"),
@@ -257,6 +258,9 @@ pub fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
         cause: truncated(&concern.cause),
         next_step: concern.next_step.clone(),
         consequence: false,
+        topology: slot.map(|it| it.topology.to_string()).unwrap_or_default(),
+        slot: slot.map(|it| v1::Slot { worker: worker.to_string(), number: it.number.into() }),
+        peers: slot.iter().flat_map(|it| &it.peers).map(Into::into).collect(),
     }
 }
 
@@ -377,6 +381,7 @@ pub fn beat(beat: internal::Beat) -> Beat {
         transfer_progress: beat.handed,
         text: beat.text,
         unreachable_peers: beat.unreached,
+        unreachable_slots: beat.unreached_slots.iter().filter_map(v1::Slot::id).take(MAX_UNREACHED).collect(),
         lifecycle_busy: beat.lifecycle_busy,
         active: beat.active,
         failed_generations: beat.failed_generations,
@@ -388,6 +393,7 @@ pub fn beat(beat: internal::Beat) -> Beat {
 /// process and are sent in every heartbeat.
 const MAX_SLOT_ISSUES: usize = 8;
 const MAX_ISSUE_BYTES: usize = 512;
+const MAX_UNREACHED: usize = 64;
 
 fn issue(issue: internal::SlotIssue) -> Option<HealthIssue> {
     let number = u16::try_from(issue.code).ok().filter(|number| (1_000..10_000).contains(number))?;
@@ -396,6 +402,7 @@ fn issue(issue: internal::SlotIssue) -> Option<HealthIssue> {
         code: squall_types::Code::new(number),
         cause: short(&issue.cause),
         next_step: short(&issue.next_step),
+        slot: None,
     })
 }
 

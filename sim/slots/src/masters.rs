@@ -4,7 +4,7 @@
 
 use squall_control::detector;
 use squall_control::leader::planning::{PlanRequest, place_standby};
-use squall_control::leader::{Action, Context, Event, Leader, Probe, Proposal, Settings};
+use squall_control::leader::{Action, Context, Event, Leader, Probe, Proposal, ServerProbe, Settings};
 use squall_control::{Command, Envelope, Line, RaftMember, Registration, Seed, State, Supported, Upgrade};
 use squall_master::SlotEvidence;
 use squall_proto::v1;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 pub enum Output {
     Send(WorkerName, v1::DesiredState),
     Probe(Probe),
+    ProbeServer(ServerProbe),
     Plan(Box<PlanRequest>),
 }
 
@@ -141,6 +142,7 @@ impl Masters {
                         outputs.push(Output::Send(worker, squall_master::desired_state(&desired)));
                     }
                     Action::Probe(probe) => outputs.push(Output::Probe(probe)),
+                    Action::ProbeServer(probe) => outputs.push(Output::ProbeServer(probe)),
                     Action::Plan(request) => outputs.push(Output::Plan(request)),
                     Action::Record(command) => _ = self.apply(command),
                     Action::Propose(proposal) => events.push(self.commit(proposal)),

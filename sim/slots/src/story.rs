@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum as _;
+use squall::{ProblemKind, ServerAddress};
 use squall_control::scaling::DecisionKind;
 use squall_control::{Audit, EventKind, RollbackReason, UpgradeStep};
 
@@ -13,8 +14,12 @@ pub enum Story {
     CutFromServer,
     /// A worker can never again reach the other workers.
     CutFromWorkers,
-    /// No worker reaches the sink's server for a long time.
+    /// No worker can connect to the sink's server for a long time.
     DeadServer,
+    /// The sink's server accepts connections, but answers nobody for a long time.
+    SilentServer,
+    /// The sink's server refuses everyone for a long time.
+    RefusingServer,
     /// The sink leaves a worker that cannot reach its server, and then its new worker has the same fault for a while.
     SecondSickWorker,
     /// The topology is updated to a version that works.
@@ -36,7 +41,16 @@ impl Story {
 
     /// Returns `true` if the sink has one task, so that only one worker shows that its server is down.
     pub const fn has_one_sink_task(self) -> bool {
-        matches!(self, Self::DeadServer | Self::SecondSickWorker)
+        matches!(self, Self::DeadServer | Self::SilentServer | Self::RefusingServer | Self::SecondSickWorker)
+    }
+
+    /// Returns the problem that the sink has with its server. Only an unreachable one fails a probe.
+    pub fn problem(self) -> ProblemKind {
+        match self {
+            Self::SilentServer => ProblemKind::Silent,
+            Self::RefusingServer => ProblemKind::Refused,
+            _ => ProblemKind::Unreachable(ServerAddress::new("table", 5432).expect("the address is valid")),
+        }
     }
 
     /// Describes how the decisions of a finished run differ from those that the story requires, if they do.
@@ -44,8 +58,10 @@ impl Story {
         use Decision::{Finished, Grew, Healed, HealingFailed, Shrank, TrialFailed, TrialPassed};
 
         let expected: &[Decision] = match self {
-            Self::CutFromServer | Self::CutFromWorkers | Self::SecondSickWorker => &[Healed, Finished],
-            Self::DeadServer => &[Healed, HealingFailed, Finished],
+            Self::CutFromServer | Self::CutFromWorkers => &[Healed, Finished],
+            Self::SecondSickWorker => &[Healed, Healed, Finished],
+            Self::DeadServer | Self::RefusingServer => &[Finished],
+            Self::SilentServer => &[Healed, HealingFailed, Finished],
             Self::GoodUpdate => &[TrialPassed, Finished],
             Self::RejectingUpdate | Self::StallingUpdate => &[TrialFailed, Finished],
             Self::Surge => &[Grew, Shrank, Finished],

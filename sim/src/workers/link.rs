@@ -82,6 +82,8 @@ impl Link {
                         Down::Desired(desired) => self.worker_host.apply_desired(desired),
                         Down::Heartbeat(beat) => self.on_heartbeat(beat.number),
                         Down::Probe(probe) => drop(probes.spawn_local(ask(self.worker_host.clone(), probe))),
+                        // The simulated topologies use no server.
+                        Down::ServerProbe(_) => {}
                     }
                 }
                 Some(Ok(asked)) = probes.join_next() => self.report(&up, asked).await?,

@@ -1,6 +1,7 @@
 //! Implements `--wait` by polling until a change takes effect.
 
 use std::future::Future;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::topology::Topology;
 use squall_types::topology::settings::STORM_JAR;
-use squall_types::{codes, duration};
+use squall_types::{codes, duration, lock};
 use tokio::time::Instant;
 
 use super::ids::now;
@@ -95,6 +96,7 @@ pub async fn placed(
 pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     let began = Instant::now();
     let rebuilt = AtomicU64::new(0);
+    let unproven = Mutex::new(Vec::new());
     wait_for_conditions(session, args, name, |topology| {
         // A rollback ends a rebuild with a further version, which would otherwise look like a success.
         let current = topology.summary.as_ref().map_or(0, |summary| summary.version);
@@ -109,9 +111,19 @@ pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version
         // Until then, the reports may be those of earlier processes.
         let is_early = began.elapsed() < EARLY || !topology.unapplied.is_empty();
         let failure = || not_working(name, topology).map(|it| Unmet { achievable: it.achievable || is_early, ..it });
+
+        lock(&unproven).clone_from(&topology.unproven);
         not_upgraded(name, topology, version).or_else(failure)
     })
-    .await
+    .await?;
+
+    for component in lock(&unproven).iter() {
+        eprintln!(
+            "warning: {component} of {name} is unproven, because it has had no row; the change is undone if its first \
+             row is refused during standby"
+        );
+    }
+    Ok(())
 }
 
 fn not_working(name: &str, topology: &v1::Topology) -> Option<Unmet> {

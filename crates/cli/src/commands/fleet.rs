@@ -91,6 +91,7 @@ pub async fn balance(args: &FleetArgs, session: &mut Session) -> Result<ExitCode
         if pipelines::patiently(args.wait_timeout, async || spread(session, &name).await).await? {
             eprintln!("moving {name}");
             wait::settled(session, &WaitArgs::of(args.wait_timeout), &name, 0).await?;
+            wait::working(session, &WaitArgs::of(args.wait_timeout), &name, 0).await?;
             changed.names.push(name);
         }
     }

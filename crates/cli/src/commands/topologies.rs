@@ -411,6 +411,7 @@ pub async fn rebalance(args: &WithWait<RebalanceArgs>, session: &mut Session) ->
     };
     let answer = session.client.change(call).await?;
     wait::settled(session, &args.wait, name, answer.version).await?;
+    wait::working(session, &args.wait, name, answer.version).await?;
     session.show(&Rebalanced { name: name.clone(), waited: args.wait.wait, answer })
 }
 
@@ -556,5 +557,6 @@ pub async fn rollback(args: &WithWait<RollbackArgs>, session: &mut Session) -> R
     } else {
         wait::for_rollback(session, &args.wait, name).await?;
     }
+    wait::working(session, &args.wait, name, 0).await?;
     session.show(&Submitted { how: "rolled back", waited: args.wait.wait, has_program: true, answer })
 }

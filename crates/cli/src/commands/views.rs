@@ -79,6 +79,7 @@ mod tests {
             cause: cause.to_owned(),
             next_step: "act".to_owned(),
             consequence,
+            ..v1::Concern::default()
         };
         let text = concerns(&[concern("a", "down", false), concern("a", "late", true), concern("b", "slow", true)]);
         let lines = ["red    a: down [SQ1]", "next: act", "as a result: late [SQ1]", "as a result: b: slow [SQ1]"];

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall_types::{Code, ComponentId, TaskId, codes};
+use squall_types::{Code, ComponentId, ProblemKind, TaskId, codes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -55,6 +55,8 @@ pub struct Report {
     pub task: TaskId,
     /// Whether the problem needs an operator.
     pub fatal: bool,
+    /// The kind of problem.
+    pub kind: ProblemKind,
     /// A description of the problem.
     pub cause: String,
 }
@@ -68,6 +70,8 @@ struct State {
     reports: BTreeMap<ReporterId, Option<Report>>,
     /// The reporters whose first attempt to open has not succeeded yet.
     opening: BTreeSet<ReporterId>,
+    /// Whether a row has proved the connection. `None` unless the component needs a row for that.
+    is_proven: Option<bool>,
     serial: u64,
     first_fatal: Option<String>,
     /// The raised issues by lane, task and code, each with the time at which it was last raised.
@@ -150,9 +154,17 @@ impl HealthRegistry {
         state.opening.iter().any(|(_, task, _)| state.reports.values().flatten().all(|report| report.task != *task))
     }
 
-    /// Returns the first current fatal error, or else the first current problem.
+    /// Returns whether a row has proved the connection, or `None` if opening proves it.
+    pub fn is_proven(&self) -> Option<bool> {
+        self.lock().is_proven
+    }
+
+    /// Returns the first current fatal error, or else the first current problem. One of a known kind comes first,
+    /// because the others are often its consequences.
     pub fn worst(&self) -> Option<Report> {
-        self.lock().reports.values().flatten().min_by_key(|report| !report.fatal).cloned()
+        let state = self.lock();
+        let rank = |report: &&Report| (!report.fatal, !report.fatal && report.kind == ProblemKind::Unknown);
+        state.reports.values().flatten().min_by_key(rank).cloned()
     }
 
     /// Returns the current fatal errors of a lane's tasks.
@@ -207,15 +219,36 @@ impl HealthReporter {
         self.0.registry.lock().opening.remove(&self.0.id);
     }
 
+    /// Reports that only a row can show whether the task's options and secrets are right, as with a webhook. Until a task
+    /// of the component calls [`prove`](Self::prove), a problem undoes the change that started it.
+    pub fn await_proof(&self) {
+        self.0.registry.lock().is_proven.get_or_insert(false);
+    }
+
+    /// Reports that the server has accepted a row. See [`await_proof`](Self::await_proof).
+    pub fn prove(&self) {
+        self.0.registry.lock().is_proven = Some(true);
+    }
+
     /// Reports a problem that the task is retrying, such as an unreachable server. The cluster's status turns amber.
     pub fn problem(&self, cause: &str) {
-        self.report(cause, false);
+        self.problem_of(ProblemKind::Unknown, cause);
+    }
+
+    /// Like [`problem`](Self::problem), with the kind from which a cluster decides whether another worker could help.
+    pub fn problem_of(&self, kind: ProblemKind, cause: &str) {
+        self.report(kind, cause, false);
     }
 
     /// Reports an error that needs an operator, such as a wrong password. A local run stops and fails. In a cluster
     /// the task keeps running, and the status is red until the task calls [`clear`](Self::clear) or is replaced.
     pub fn fatal(&self, cause: &str) {
-        self.report(cause, true);
+        self.fatal_of(ProblemKind::Unknown, cause);
+    }
+
+    /// Like [`fatal`](Self::fatal), with the kind of the error.
+    pub fn fatal_of(&self, kind: ProblemKind, cause: &str) {
+        self.report(kind, cause, true);
     }
 
     /// Raises an issue for a task that keeps working, such as rows that it had to drop. Even a red issue does not stop
@@ -258,10 +291,10 @@ impl HealthReporter {
         }
     }
 
-    fn report(&self, cause: &str, fatal: bool) {
+    fn report(&self, kind: ProblemKind, cause: &str, fatal: bool) {
         let Handle { registry, component, id } = &*self.0;
         let cause = printable(cause);
-        let report = Some(Report { task: id.1, fatal, cause: cause.clone() });
+        let report = Some(Report { task: id.1, fatal, kind, cause: cause.clone() });
         let mut state = registry.lock();
         let Some(current) = state.reports.get_mut(id).filter(|current| **current != report) else { return };
         *current = report;

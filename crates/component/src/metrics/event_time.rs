@@ -81,6 +81,8 @@ pub struct ComponentStatus {
     pub task_loads: Vec<super::TaskLoad>,
     /// Whether a task has not finished its first attempt to open.
     pub is_opening: bool,
+    /// Whether a row has proved the connection, or `None` if opening proves it.
+    pub is_proven: Option<bool>,
     /// The most severe current health report.
     pub report: Option<Report>,
     /// The issues that were raised recently.

@@ -241,6 +241,9 @@ pub trait UserMetricsExt {
     /// Returns `true` if a task has not finished its first attempt to open.
     fn is_opening(&self) -> bool;
 
+    /// Returns whether a row has proved the connection, or `None` if opening proves it.
+    fn is_proven(&self) -> Option<bool>;
+
     /// Returns the most severe current health report.
     fn report(&self) -> Option<Report>;
 
@@ -283,6 +286,10 @@ impl UserMetricsExt for UserMetrics {
 
     fn is_opening(&self) -> bool {
         self.health.is_opening()
+    }
+
+    fn is_proven(&self) -> Option<bool> {
+        self.health.is_proven()
     }
 
     fn report(&self) -> Option<Report> {

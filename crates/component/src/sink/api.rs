@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::state::StateValue;
-use squall_types::{Schema, Value};
+use squall_types::{ProblemKind, Schema, Value};
 
 use super::{CompleteResult, StagedOutputs, StagedParts, StagingArea};
 use crate::api::{BoltContext, Failure, Result};
@@ -323,18 +323,30 @@ impl Rejects {
 pub struct SinkError {
     message: String,
     fatal: bool,
+    kind: ProblemKind,
 }
 
 impl SinkError {
     /// Creates a transient error. The runtime reports it and repeats the call with backoff, without a limit.
     pub fn retry(error: impl Into<Failure>) -> Self {
-        Self { message: error.into().chain(), fatal: false }
+        Self { message: error.into().chain(), fatal: false, kind: ProblemKind::Unknown }
     }
 
     /// Creates an error that needs an operator. It ends a local run. In a cluster, the task stops taking rows and the
     /// status shows the error.
     pub fn fatal(error: impl Into<Failure>) -> Self {
-        Self { message: error.into().chain(), fatal: true }
+        Self { message: error.into().chain(), fatal: true, kind: ProblemKind::Unknown }
+    }
+
+    /// Sets the kind, from which a cluster decides whether another worker could help.
+    #[must_use]
+    pub fn with_kind(self, kind: ProblemKind) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// Returns the kind of the error.
+    pub fn kind(&self) -> &ProblemKind {
+        &self.kind
     }
 
     /// Returns `true` if the error was created with [`fatal`](Self::fatal).

@@ -135,7 +135,9 @@ impl Link {
     }
 
     fn fail(&self, cause: Option<&str>) {
-        cause.into_iter().for_each(|cause| self.health.fatal(cause));
+        if let Some(cause) = cause {
+            self.health.fatal(cause);
+        }
         self.progress().failed = true;
         self.lane.notify();
     }
@@ -454,10 +456,13 @@ impl Driver {
                 }
                 Ok(Some(value))
             }
-            Err(error) if error.is_fatal() => Err(Stopped(Some(error.to_string()))),
+            Err(error) if error.is_fatal() => {
+                self.link.health.fatal_of(error.kind().clone(), &error.to_string());
+                Err(Stopped(None))
+            }
             Err(error) => {
                 self.link.progress().retrying = true;
-                self.link.health.problem(&error.to_string());
+                self.link.health.problem_of(error.kind().clone(), &error.to_string());
                 let delay = BACKOFF.with_jitter(u64::from(self.link.rejecter.task().get())).delay_after(self.failures);
                 self.failures = self.failures.saturating_add(1);
                 let task = self.link.rejecter.task().get();

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use squall_types::cluster::TopologyName;
+use squall_types::cluster::{SecretName, TopologyName};
+
+use super::opening::Opening;
 
 /// The result of comparing a new version with the one on standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +24,10 @@ pub enum Verdict {
 pub struct Assessment {
     /// The verdict on its current version.
     pub verdict: Verdict,
+    /// The state of the components that its current version has changed, while that is on trial.
+    pub opening: Opening,
+    /// The state of the components that use each secret with a roll-out.
+    pub secrets: BTreeMap<SecretName, Opening>,
     /// Whether the current version rejects more records than the standby version, or has no metrics yet.
     pub may_reject_more: bool,
     /// Whether the topology's checkpoints may hold output whose commit is not confirmed.
@@ -34,10 +40,19 @@ pub struct Assessment {
 /// data.
 static UNKNOWN: Assessment = Assessment {
     verdict: Verdict::Unknown,
+    opening: Opening::Starting,
+    secrets: BTreeMap::new(),
     may_reject_more: true,
     may_have_uncommitted_output: true,
     has_problem: true,
 };
+
+#[cfg(test)]
+impl Assessment {
+    pub(super) fn unknown() -> &'static Self {
+        &UNKNOWN
+    }
+}
 
 /// Assessments by topology.
 #[derive(Clone, Debug, Default)]

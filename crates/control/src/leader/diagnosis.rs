@@ -2,16 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use squall_types::ServerAddress;
 use squall_types::cluster::{TopologyName, WorkerName};
 
-/// A kind of fault that a move to another worker can cure.
+/// A kind of fault that keeps a slot from working.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The worker's disk is full.
+    /// The worker's disk is full, or cannot be written.
     Disk,
+    /// The slot's process keeps failing, or the worker cannot start it.
+    Start,
     /// The worker's slot cannot reach a slot on this other worker.
     Link(WorkerName),
-    /// A component on the worker keeps retrying, usually because it cannot reach its server.
+    /// A component cannot connect to this server, whose address means the same on every worker.
+    Unreachable(ServerAddress),
+    /// A server answers a component with an error, which it would on any worker.
+    Refused,
+    /// A component keeps retrying, and nothing shows whether its worker is at fault.
     Server,
 }
 
@@ -35,7 +42,7 @@ pub struct Diagnosis {
     pub progress: u64,
     /// Whether all its slots run, and their connectors have tried to open.
     pub is_up: bool,
-    /// Whether a restart loses neither state nor rows.
+    /// Whether a restart of the slots with symptoms loses neither state nor rows.
     pub can_restart: bool,
 }
 

@@ -7,7 +7,7 @@ use squall_types::cluster::{Fingerprint, SlotId, WorkerIncarnation, WorkerName};
 
 use super::protocol::{Action, Context, Probe, Settings, TICK, Witnessed};
 use super::reports::{SlotReport, SlotReports, SlotState};
-use super::workers::{WorkerView, Workers, effective_status};
+use super::workers::{Blame, WorkerView, Workers, effective_status};
 use super::{losses, stranded};
 use crate::detector::{self, Detector, Effect, Event, Known, ProbeId, Target};
 use crate::{Command, LivenessChange, State, Worker, WorkerRecord};
@@ -169,7 +169,10 @@ impl Liveness {
             let (status, silent) = (self.detector.status(name)?, self.detector.silent(cx.now, name)?);
             let (lost, leaving) = (self.detector.lost(name), self.leaving.contains(name));
             let kept = self.kept.get(name).cloned().unwrap_or_default();
-            Some((name.clone(), WorkerView { status, silent, lost, kept, leaving, usage: BTreeMap::new() }))
+            Some((
+                name.clone(),
+                WorkerView { status, silent, lost, kept, leaving, usage: BTreeMap::new(), blame: Blame::default() },
+            ))
         };
         let mut workers = self.detector.workers().filter_map(view).collect();
         stranded::mark_lost(cx.state, &mut workers);

@@ -99,7 +99,7 @@ impl Leader {
 
     /// Returns the status of all workers, including drains and quarantines.
     pub fn workers(&self, cx: Context<'_>) -> Workers {
-        self.with_usage(self.liveness.effective(cx))
+        self.with_details(self.liveness.effective(cx))
     }
 
     /// Returns the status of all workers as the failure detector sees it.
@@ -168,14 +168,22 @@ impl Leader {
                 self.rounds.run(cx, observed, &assessments, actions);
             }
             Event::Measured(samples) => self.rounds.measured(cx, &self.liveness.effective(cx), samples, actions),
-            Event::Diagnosed(diagnoses) => self.rounds.diagnosed(cx, &self.liveness.effective(cx), &diagnoses, actions),
+            Event::Diagnosed(diagnoses) => {
+                if self.rounds.diagnosed(cx, &self.liveness.effective(cx), &diagnoses, actions) {
+                    self.planner.invalidate();
+                }
+            }
+            Event::Writable(worker, is_writable) => self.rounds.healer.set_writable(worker, is_writable),
+            Event::ServerProbed { by, address, connected } => self.rounds.healer.probed(cx.now, by, address, connected),
             Event::ResultsCollected(cells) => self.rounds.collected(cx, cells, actions),
         }
     }
 
-    fn with_usage(&self, mut workers: Workers) -> Workers {
+    /// Adds the knowledge that the failure detector lacks.
+    fn with_details(&self, mut workers: Workers) -> Workers {
         for (name, view) in &mut workers {
             view.usage = self.usage.get(name).cloned().unwrap_or_default();
+            view.blame = self.rounds.healer.blame(name);
         }
         workers
     }
@@ -199,7 +207,7 @@ impl Leader {
     }
 
     fn workers_for_planning(&self, cx: Context<'_>) -> Workers {
-        let mut workers = self.with_usage(self.liveness.detected(cx));
+        let mut workers = self.with_details(self.liveness.detected(cx));
         self.rounds.healer.mark_lost(cx, &mut workers);
 
         #[cfg(feature = "planted")]

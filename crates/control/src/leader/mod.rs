@@ -4,7 +4,8 @@
 //! time, and performs the [`Action`]s that it returns. The master and the slot simulation are both such hosts.
 //!
 //! The leader monitors workers, plans placements, advances migrations and upgrades, removes killed topologies, frees
-//! the slots of finished ones, scales topologies, moves stuck ones, and computes each worker's desired state.
+//! the slots of finished ones, scales topologies, moves stuck ones, rolls out secrets, and computes each worker's
+//! desired state.
 //!
 //! Invariants:
 //! - a leader changes the cluster only by proposing commands, which the replicated state validates;
@@ -27,10 +28,12 @@ mod machine;
 mod maintenance;
 mod migrations;
 mod notifier;
+mod opening;
 pub mod planning;
 pub mod platforms;
 mod protocol;
 mod reports;
+mod rollouts;
 mod rounds;
 mod stranded;
 #[cfg(test)]
@@ -43,6 +46,7 @@ pub use assessment::{Assessment, Assessments, Verdict};
 pub use desired::{DesiredSlot, DesiredState, Peer, UpgradePart, UpgradeRole};
 pub use diagnosis::{Diagnoses, Diagnosis, Fault, Symptom};
 pub use machine::Leader;
-pub use protocol::{Action, Context, Event, Job, Probe, Proposal, Settings, TICK, Witnessed};
+pub use opening::{Obstacle, Opening};
+pub use protocol::{Action, Context, Event, Job, Probe, Proposal, ServerProbe, Settings, TICK, Witnessed};
 pub use reports::{SlotReport, SlotReports, SlotState};
-pub use workers::{WorkerView, Workers};
+pub use workers::{Avoidance, Blame, WorkerView, Workers};

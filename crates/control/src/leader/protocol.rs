@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use squall_types::ServerAddress;
 use squall_types::cluster::{Fingerprint, TopologyName, UnixMillis, WorkerIncarnation, WorkerName};
 
 use super::assessment::Assessments;
@@ -64,6 +65,8 @@ pub enum Event {
     },
     /// A worker reported the measured use of its slots. This starts no plan, and guides the next one.
     Usage(WorkerName, BTreeMap<u16, Capacity>),
+    /// A worker reported whether it can write to its data directory.
+    Writable(WorkerName, bool),
     /// A connected worker sent a heartbeat.
     Heartbeat {
         /// The worker.
@@ -89,6 +92,15 @@ pub enum Event {
         id: ProbeId,
         /// Whether the process responded in time.
         answered: bool,
+    },
+    /// Answers [`Action::ProbeServer`].
+    ServerProbed {
+        /// The worker that sent the probe.
+        by: WorkerName,
+        /// The server.
+        address: ServerAddress,
+        /// Whether a connection was opened in time.
+        connected: bool,
     },
     /// Answers [`Action::Plan`].
     Planned(Box<CheckedPlan>),
@@ -117,6 +129,8 @@ pub enum Action {
     Send(WorkerName, DesiredState),
     /// Probe a process, and answer with [`Event::Probed`]. A request that cannot be delivered needs no answer.
     Probe(Probe),
+    /// Ask a worker to connect to a server, and answer with [`Event::ServerProbed`] if it replies.
+    ProbeServer(ServerProbe),
     /// Close the stream of a worker that was removed from the cluster, and drop all data about it.
     Forget(WorkerName),
     /// Propose a command that records an observation. Records are proposed in order, and need no answer.
@@ -152,6 +166,17 @@ pub struct Probe {
     pub timeout: Duration,
 }
 
+/// A request to open a TCP connection to a server, without sending data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerProbe {
+    /// The worker that connects.
+    pub by: WorkerName,
+    /// An address that one of a topology's components cannot reach.
+    pub address: ServerAddress,
+    /// The time that the server has to accept the connection.
+    pub timeout: Duration,
+}
+
 /// A kind of decision. Jobs propose independently of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
@@ -171,6 +196,8 @@ pub enum Job {
     Scale,
     /// Moves stuck topologies off a worker.
     Heal,
+    /// Gives topologies the new values of secrets.
+    RollOut,
     /// Records the keyed state that was lost with a worker or slot.
     Loss,
 }

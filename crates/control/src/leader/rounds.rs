@@ -15,6 +15,7 @@ use super::liveness::Liveness;
 use super::migrations::Migrations;
 use super::protocol::{Action, Context, Job, Proposal};
 use super::reports::SlotReports;
+use super::rollouts::Rollouts;
 use super::upgrades::Upgrades;
 use super::workers::Workers;
 use super::{kills, maintenance, trial};
@@ -45,6 +46,7 @@ pub(super) struct Rounds {
     migrations: Migrations,
     upgrades: Upgrades,
     finishing: Finishing,
+    rollouts: Rollouts,
     pub autoscaler: Autoscaler,
     pub healer: Healer,
     measured_at: Duration,
@@ -66,6 +68,7 @@ impl Rounds {
             upgrades,
             finishing,
             autoscaler,
+            rollouts: Rollouts::default(),
             healer: Healer::default(),
             measured_at,
             proposing,
@@ -91,6 +94,7 @@ impl Rounds {
         let needs_assessment = |topology: &&Deployed| {
             cx.state.standby(topology.name()).is_some()
                 || kills::is_killed(topology)
+                || cx.state.secret_uses(topology.name()).next().is_some()
                 || finishing::has_ended(cx.state, observed.reports, observed.liveness.connected(), topology)
         };
         let names: Vec<_> =
@@ -121,7 +125,7 @@ impl Rounds {
         let Observed { liveness, reports } = observed;
         let is_changing = cx.state.migrations().next().is_some() || cx.state.upgrades().next().is_some();
         let workers = if is_changing { liveness.detected(cx) } else { Workers::new() };
-        for job in [Job::Migrate, Job::Upgrade, Job::Kill, Job::Maintain] {
+        for job in [Job::Migrate, Job::Upgrade, Job::Kill, Job::RollOut, Job::Maintain] {
             if self.proposing.contains(&job) {
                 continue;
             }
@@ -129,6 +133,7 @@ impl Rounds {
                 Job::Migrate => Proposal { job, sequences: self.migrations.steps(cx, &workers, reports) },
                 Job::Upgrade => Proposal::independent(job, self.upgrades.steps(cx, &workers, reports, assessments)),
                 Job::Kill => Proposal::independent(job, kills::commands(cx, reports, assessments)),
+                Job::RollOut => Proposal::independent(job, self.rollouts.steps(cx, assessments)),
                 _ => Proposal::independent(job, maintenance::commands(cx, self.supported, assessments)),
             };
             if !proposal.sequences.is_empty() {
@@ -153,16 +158,27 @@ impl Rounds {
         }
     }
 
-    pub fn diagnosed(&mut self, cx: Context<'_>, workers: &Workers, diagnoses: &Diagnoses, actions: &mut Vec<Action>) {
+    /// Lets the healer act on new diagnoses. Returns `true` if it has decided anything, so that a plan must follow.
+    pub fn diagnosed(
+        &mut self,
+        cx: Context<'_>,
+        workers: &Workers,
+        diagnoses: &Diagnoses,
+        actions: &mut Vec<Action>,
+    ) -> bool {
         if self.proposing.contains(&Job::Heal) {
-            return;
+            return false;
         }
 
         let commands = self.healer.observe(cx, workers, diagnoses);
-        if !commands.is_empty() {
-            self.proposing.insert(Job::Heal);
-            actions.push(Action::Propose(Proposal { job: Job::Heal, sequences: vec![commands] }));
+        actions.extend(self.healer.probes(cx.now, workers, diagnoses).into_iter().map(Action::ProbeServer));
+        if commands.is_empty() {
+            return false;
         }
+
+        self.proposing.insert(Job::Heal);
+        actions.push(Action::Propose(Proposal { job: Job::Heal, sequences: vec![commands] }));
+        true
     }
 
     pub fn collected(&mut self, cx: Context<'_>, cells: Option<Vec<(String, Vec<u8>)>>, actions: &mut Vec<Action>) {
@@ -191,6 +207,7 @@ fn interval(state: &State) -> Option<Duration> {
     } else if topologies().any(kills::is_killed) {
         Some(WHILE_KILLING)
     } else {
-        topologies().any(|it| !it.is_finished()).then_some(WHILE_RUNNING)
+        let has_work = !state.rollouts().is_empty() || topologies().any(|it| !it.is_finished());
+        has_work.then_some(WHILE_RUNNING)
     }
 }

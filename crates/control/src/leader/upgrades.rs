@@ -6,10 +6,11 @@ use std::time::Duration;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId, TopologyName, UnixMillis};
 
 use super::assessment::{Assessments, Verdict};
+use super::opening::{Opening, OpeningTimer, Progress};
 use super::protocol::Context;
 use super::reports::{SlotReport, SlotReports};
 use super::workers::{Workers, is_lost};
-use super::{migrations, trial};
+use super::{migrations, rollouts, trial};
 use crate::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, Supported, UpgradeStep};
 
 /// The extra time, after the standby period, that a process of the new version gets to finish restarting.
@@ -65,6 +66,7 @@ struct StageProgress {
     since: Duration,
     /// The time since which the new version has been worse than the old one.
     worse_since: Option<Duration>,
+    opening: OpeningTimer,
 }
 
 /// The upgrades in progress.
@@ -82,6 +84,11 @@ struct UpgradeView<'a> {
     is_draining: &'a dyn Fn(&SlotId) -> bool,
     cluster_time: UnixMillis,
     verdict: &'a Verdict,
+    opening: &'a Opening,
+    /// Whether the new version has yet to open, and has committed no checkpoint.
+    is_opening: bool,
+    /// Whether the topology waits for the end of the upgrade to try a secret.
+    awaits_secret: bool,
 }
 
 impl UpgradeView<'_> {
@@ -157,7 +164,7 @@ impl UpgradeView<'_> {
     }
 
     /// Returns the step to take while the old version is on standby.
-    fn after_switch(&self, worse_for: Option<Duration>) -> Option<UpgradeStep> {
+    fn after_switch(&self, worse_for: Option<Duration>, opening: Progress) -> Option<UpgradeStep> {
         let (old, new, period) = (self.old_version(), self.new_version(), self.standby.standby_period());
         // End the standby early if it has lost a slot, because it could not resume.
         if self.lost_old_slot().is_some() {
@@ -166,12 +173,18 @@ impl UpgradeView<'_> {
         if let Some(reason) = self.new_version_failure() {
             return Some(UpgradeStep::Undo(reason));
         }
+        if let Progress::Failed(reason) = &opening {
+            return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
+        }
+
         let waited = self.cluster_time.since(self.standby.since_at());
         let ends = match self.verdict {
             Verdict::Worse(reason) if worse_for >= Some(trial::OBSERVE) => {
                 return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
             }
+            _ if self.is_opening && opening == Progress::Undecided => return None,
             Verdict::Worse(_) => Duration::MAX,
+            Verdict::Passed if self.awaits_secret => Duration::ZERO,
             Verdict::Unproven => period.saturating_add(trial::extension(new)),
             Verdict::Passed | Verdict::Unknown => period,
         };
@@ -216,6 +229,9 @@ impl Upgrades {
                 is_draining: &is_draining,
                 cluster_time,
                 verdict: &assessments.of(name).verdict,
+                opening: &assessments.of(name).opening,
+                is_opening: trial::is_opening(state, topology),
+                awaits_secret: rollouts::awaits_turn(state, topology),
             };
             let to = match self.next(name, &view, now)? {
                 // Older masters cannot decode this reason.
@@ -226,15 +242,14 @@ impl Upgrades {
             };
             Some(Command::StepUpgrade { name: name.clone(), since: standby.since(), to })
         };
-        let announce =
-            |it: &Deployed| trial::announce(state, it, assessments.of(it.name()).may_reject_more, cluster_time);
+        let announce = |it: &Deployed| trial::announce(state, it, assessments.of(it.name()), cluster_time);
         state.topologies().values().filter_map(announce).chain(state.upgrades().filter_map(step)).collect()
     }
 
     /// Returns an upgrade's next step, if one is due.
     fn next(&mut self, name: &TopologyName, view: &UpgradeView<'_>, now: Duration) -> Option<UpgradeStep> {
         let (stage, revision, is_lost) = (view.standby.stage(), view.standby.since(), view.is_lost);
-        let fresh = || StageProgress { revision, since: now, worse_since: None };
+        let fresh = || StageProgress { revision, since: now, worse_since: None, opening: OpeningTimer::default() };
         let progress = self.0.entry(name.clone()).or_insert_with(fresh);
         if progress.revision != revision {
             *progress = fresh();
@@ -281,7 +296,13 @@ impl Upgrades {
                     None => Some(UpgradeStep::Switch),
                 }
             }
-            Stage::Wait => view.after_switch(progress.worse_since.map(|since| now.saturating_sub(since))),
+            Stage::Wait => {
+                // Missing metrics count against a version only until it has opened.
+                let is_judged = view.is_opening || *view.opening != Opening::Starting;
+                let opening =
+                    if is_judged { progress.opening.observe(now, new, view.opening) } else { Progress::Undecided };
+                view.after_switch(progress.worse_since.map(|since| now.saturating_sub(since)), opening)
+            }
             Stage::Return => {
                 let has_stopped = |slot: &SlotId| is_lost(slot) || (view.report)(slot, new).is_none();
                 new.slots().all(has_stopped).then_some(UpgradeStep::Finish)
@@ -293,6 +314,7 @@ impl Upgrades {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leader::Obstacle;
     use crate::leader::tests::history::{History, slot, topology};
 
     /// Runs `words` in slots 0 and 1 of w, and its new version in 2 and 3.
@@ -304,6 +326,8 @@ mod tests {
         draining: Vec<u16>,
         moving: bool,
         trial: Verdict,
+        /// The state of a version that has yet to open.
+        opening: Option<Opening>,
     }
 
     impl World {
@@ -331,6 +355,7 @@ mod tests {
                 draining: Vec::new(),
                 moving: false,
                 trial: Verdict::Passed,
+                opening: None,
             };
             let drained = world.standby().drained();
             for number in 0..4 {
@@ -361,6 +386,9 @@ mod tests {
                 is_draining: &|slot| self.draining.contains(&slot.number),
                 cluster_time: standby.since_at().plus(Duration::from_secs(seconds)),
                 verdict: &self.trial,
+                opening: self.opening.as_ref().unwrap_or(&Opening::Opened),
+                is_opening: self.opening.is_some(),
+                awaits_secret: false,
             };
             self.upgrades.next(&name, &view, Duration::from_secs(seconds))
         }
@@ -486,6 +514,29 @@ mod tests {
         assert_eq!(world.next(62), Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy("all fail")))));
         world.trial = Verdict::Unproven;
         assert_eq!((world.next(98), world.next(99)), (None, Some(UpgradeStep::Finish)));
+    }
+
+    #[test]
+    fn a_version_that_does_not_open_is_rolled_back_however_its_standby_would_end() {
+        let pending =
+            |is_final| Opening::Pending(Obstacle { cause: "no answer".to_owned(), is_final, is_refusal: false });
+        let undone = |reason| Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
+
+        let mut slow = World::at(Stage::Wait);
+        slow.draining.push(0);
+        slow.opening = Some(Opening::Starting);
+        assert_eq!((slow.next(0), slow.next(100)), (None, None), "a restore does not count towards the limit");
+        slow.opening = Some(pending(false));
+        assert_eq!((slow.next(101), slow.next(130)), (None, None));
+        assert_eq!(slow.next(131), undone("after 30 s, no answer"));
+
+        let mut wrong = World::at(Stage::Wait);
+        wrong.opening = Some(pending(true));
+        assert_eq!((wrong.next(1), wrong.next(3), wrong.next(4)), (None, None, undone("no answer")));
+
+        let mut silent = World::at(Stage::Wait);
+        silent.opening = Some(Opening::Starting);
+        assert_eq!((silent.next(0), silent.next(150)), (None, undone("its processes did not start within 150 s")));
     }
 
     #[test]

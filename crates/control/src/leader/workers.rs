@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_types::cluster::{SlotId, UnixMillis, WorkerName};
+use squall_types::ServerAddress;
+use squall_types::cluster::{SlotId, TopologyName, UnixMillis, WorkerName};
 
 use crate::plan::WorkerStatus;
 use crate::{Admin, Capacity, Worker};
@@ -23,6 +24,28 @@ pub struct WorkerView {
     pub leaving: bool,
     /// The last measured use of each slot.
     pub usage: BTreeMap<u16, Capacity>,
+    /// The faults that healing has found on the worker, or suspects.
+    pub blame: Blame,
+}
+
+/// The faults that healing has found on a worker, or suspects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Blame {
+    /// Whether the worker is quarantined until it can write to its data directory.
+    pub is_unwritable: bool,
+    /// The servers that only this worker cannot reach. It is quarantined until it can.
+    pub cut_off_from: Vec<ServerAddress>,
+    /// The topologies that are placed on the worker only if no other open one has room.
+    pub avoided_by: BTreeMap<TopologyName, Avoidance>,
+}
+
+/// The reason why a topology avoids a worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Avoidance {
+    /// The topology was stuck there, and nothing shows that the worker was at fault.
+    Experiment,
+    /// Its process failed to start there with this error, and runs on another worker.
+    CannotStart(String),
 }
 
 /// All monitored workers.

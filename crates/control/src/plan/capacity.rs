@@ -214,10 +214,10 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
     conflicts
 }
 
-/// Returns the rank of a worker's status. Lower is preferred, and quarantined workers come last.
-pub(super) const fn status_rank(status: WorkerStatus) -> u8 {
-    match status {
-        WorkerStatus::Open => 0,
-        _ => 1,
+/// Returns the rank of a worker for a topology. Lower is preferred, and quarantined workers come last.
+pub(super) fn status_rank(capacity: &WorkerCapacity<'_>, topology: &Topology) -> u8 {
+    match capacity.worker.status {
+        WorkerStatus::Open => u8::from(topology.options.avoided.contains(capacity.name)),
+        _ => 2,
     }
 }

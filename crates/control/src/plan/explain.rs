@@ -150,7 +150,8 @@ fn score_new_slot(
     if placer.obstacle(table, piece, capacity).is_some() {
         return None;
     }
-    let score = opened(entry(table, number, piece.needs, placer.seed), placer.placements.zones[capacity.zone]);
+    let score =
+        opened(entry(table, placer.number, number, piece.needs, placer.seed), placer.placements.zones[capacity.zone]);
     Some((score, (number, free), true))
 }
 

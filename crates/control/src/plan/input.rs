@@ -163,6 +163,11 @@ pub struct Options {
     pub hard_memory: bool,
     /// Whether an even spread releases all executors, so that a topology of one slot moves to the best worker.
     pub relocates: bool,
+    /// The workers to use only if no other open one has room.
+    pub avoided: BTreeSet<WorkerName>,
+    /// The components that accept connections, by index. Each has the workers on which its clients expect its executors,
+    /// in order. An even spread does not move them.
+    pub listeners: BTreeMap<usize, Vec<WorkerName>>,
 }
 
 impl Topology {

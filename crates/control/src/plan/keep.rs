@@ -257,7 +257,8 @@ pub(super) fn check_stay(
     if !placements.has((at, slot.number)) && !placements.may_open(topology) {
         return Err(Reason::Ceiling(topology.options.max_slots));
     }
-    if topology.evenly && (topology.options.relocates || !placements.is_even_with((at, slot.number), piece.root())) {
+    let may_spread = topology.evenly && !piece.listens(topology);
+    if may_spread && (topology.options.relocates || !placements.is_even_with((at, slot.number), piece.root())) {
         return Err(Reason::Evenly);
     }
     Ok(at)

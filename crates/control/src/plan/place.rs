@@ -60,7 +60,11 @@ impl<'a> Placer<'a> {
     /// its members are placed individually, as close together as possible.
     pub fn run(&mut self, table: &mut CapacityTable<'a>) {
         let pieces = self.pieces;
-        for (whole, units) in std::mem::take(&mut self.units).into_iter().enumerate() {
+        let mut wholes: Vec<_> = std::mem::take(&mut self.units).into_iter().enumerate().collect();
+
+        // Listeners go first, because the others could use up the slot limit on another worker.
+        wholes.sort_by_key(|(whole, _)| !pieces.whole[*whole].listens(self.topology));
+        for (whole, units) in wholes {
             self.place_all(table, &pieces.whole[whole], &units, false);
         }
         for (component, parts) in std::mem::take(&mut self.parts) {
@@ -80,6 +84,7 @@ impl<'a> Placer<'a> {
         let pool = self.pool(table, piece);
         for &index in leaving {
             let preferred = if is_split_unit { self.preferred(table, piece, index) } else { None };
+            let preferred = preferred.or_else(|| self.listener_slot(table, piece, self.leaving[index].number));
             let Some(at) = preferred.or_else(|| self.best(table, piece, pool, &mut own)) else {
                 self.split_or_leave_unplaced(table, piece, index);
                 continue;
@@ -103,6 +108,24 @@ impl<'a> Placer<'a> {
             Some((worker_index, slot.number))
         });
         stays.or_else(|| self.neighbour_slot(table, piece, leaving.number))
+    }
+
+    /// Returns a slot on the worker where clients expect a listener, if that worker is healthy and has room.
+    pub fn listener_slot(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<SlotIndex> {
+        let listeners = &self.topology.options.listeners;
+        let worker = piece.members.iter().find_map(|member| listeners.get(member)?.get(number))?;
+        let index = table.worker_index(worker)?;
+
+        let capacity = &table.workers[index];
+        if status_rank(capacity, self.topology) > 0 || !table.fits(capacity, self.number, piece) {
+            return None;
+        }
+
+        if let Some(own) = self.placements.slots.iter().find(|slot| slot.at.0 == index) {
+            return Some(own.at);
+        }
+        let free = capacity.free_slot().filter(|_| self.placements.may_open(self.topology))?;
+        Some((index, free))
     }
 
     /// Returns a slot in which a member of a split unit can join a neighbour.
@@ -159,7 +182,7 @@ impl<'a> Placer<'a> {
         let neighbours: u64 = inputs.iter().filter(|edge| slot.counts[edge.from] > own).map(|edge| edge.weight).sum();
         let load = capacity.load_with(piece.needs);
         let score = Score {
-            status_rank: status_rank(capacity.worker.status),
+            status_rank: status_rank(capacity, self.topology),
             overloaded: load > 1_000,
             over_share: own >= self.placements.share(piece.root()),
             neighbour_rank: u64::MAX - neighbours,

@@ -32,10 +32,16 @@ pub(super) struct Score {
 pub(super) type Entry = (u8, bool, u64, u64, usize);
 
 /// Scores a new slot on a worker for an executor that requests `needs`.
-pub(super) fn entry(table: &CapacityTable<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
+pub(super) fn entry(table: &CapacityTable<'_>, topology: usize, number: usize, needs: Resources, seed: u64) -> Entry {
     let capacity = &table.workers[number];
     let load = capacity.load_with(needs);
-    (status_rank(capacity.worker.status), load > 1_000, load, hash(capacity.name.as_str(), seed), number)
+    (
+        status_rank(capacity, table.topologies[topology].1),
+        load > 1_000,
+        load,
+        hash(capacity.name.as_str(), seed),
+        number,
+    )
 }
 
 /// Completes an entry's score with the number of slots that the topology has in the worker's zone.
@@ -59,7 +65,7 @@ impl<'a> Pool<'a> {
         let mut zones: Vec<Vec<Reverse<Entry>>> = (0..table.zones).map(|_| Vec::new()).collect();
         for (number, capacity) in table.workers.iter().enumerate() {
             if table.fits(capacity, topology, piece) && capacity.free_slot().is_some() && !placements.on(number) {
-                zones[capacity.zone].push(Reverse(entry(table, number, piece.needs, seed)));
+                zones[capacity.zone].push(Reverse(entry(table, topology, number, piece.needs, seed)));
             }
         }
         let mut pool =

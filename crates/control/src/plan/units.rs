@@ -34,6 +34,11 @@ impl Piece {
         self.members[0]
     }
 
+    /// Returns `true` if a member accepts connections.
+    pub fn listens(&self, topology: &Topology) -> bool {
+        self.members.iter().any(|member| topology.options.listeners.contains_key(member))
+    }
+
     /// Returns `true` if the piece has more than one member.
     pub fn is_unit(&self) -> bool {
         self.members.len() > 1

@@ -90,8 +90,9 @@ impl Refusal {
                  to return to the old version now"
             }
             Self::NoRoomForStandby { .. } => {
-                "free enough slots for the new version, start a worker, or replace the old version with \
-                 --in-place, which keeps keyed state only if the topology has checkpoints"
+                "free enough slots for the new version, start a worker, or replace the old version in place, \
+                 which keeps keyed state only if the topology has checkpoints: pass --in-place, or for `apply` set \
+                 `in_place = true` in [deploy]"
             }
             Self::ClusterChanged { .. } => "retry the request",
             Self::InvalidAttachments(_) => "remove `attachments` from the description, and submit with --attach",

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use squall_types::cluster::{SecretName, TopologyName, WorkerName};
 
 use super::model::{Daemons, Deletion, LogLevel, Runtime};
+use crate::line::Line;
 
 /// A change of the registry that has been applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +33,10 @@ pub enum RegistryEvent {
     CheckpointKept(TopologyName),
     /// The checkpoint of a killed topology was deleted.
     CheckpointDeleted(TopologyName, Deletion),
+    /// A topology does not work with a secret's latest value, for this reason.
+    SecretFailed(TopologyName, SecretName, Line),
+    /// All topologies work with a secret's latest value, and the previous one is erased.
+    SecretRolledOut(SecretName),
 }
 
 impl RegistryEvent {
@@ -48,6 +53,8 @@ impl RegistryEvent {
             Self::NodeRevoked(..) => "node-revoked",
             Self::CheckpointKept(_) => "checkpoint-kept",
             Self::CheckpointDeleted(..) => "checkpoint-deleted",
+            Self::SecretFailed(..) => "secret-failed",
+            Self::SecretRolledOut(_) => "secret-rolled-out",
         }
     }
 
@@ -65,6 +72,10 @@ impl fmt::Display for RegistryEvent {
         match self {
             Self::SecretSet(name) => write!(f, "secret {name} was set"),
             Self::SecretDeleted(name) => write!(f, "secret {name} was deleted"),
+            Self::SecretFailed(name, secret, cause) => {
+                write!(f, "{name} returned to the previous value of secret {secret}: {cause}")
+            }
+            Self::SecretRolledOut(name) => write!(f, "the previous value of secret {name} was erased"),
             Self::SecretGranted(name, secret) => write!(f, "new processes of {name} get secret {secret}"),
             Self::Restarted(name, None) => write!(f, "{name} was restarted"),
             Self::Restarted(name, Some(secret)) => write!(f, "{name} was restarted, because secret {secret} changed"),

@@ -6,6 +6,7 @@
 mod event;
 mod model;
 mod refusal;
+mod rollout;
 
 pub use event::RegistryEvent;
 pub use model::{
@@ -13,3 +14,4 @@ pub use model::{
     RegistryCommand, Runtime, SecretKeyId, SlotAddress, StoredSecret,
 };
 pub use refusal::RegistryRefusal;
+pub use rollout::{NewSecret, Rollout, SecretStep, SecretSteps, SecretUse, UseStage};

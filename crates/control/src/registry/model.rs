@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, SlotId, TopologyName, UnixMillis, WorkerName};
 
+use super::rollout::{NewSecret, SecretSteps};
 use crate::line::Line;
 use crate::token::SecretHash;
 
@@ -16,7 +17,8 @@ use crate::token::SecretHash;
 pub enum RegistryCommand {
     /// Selects the key that encrypts secrets. It cannot change while there are any.
     UseSecretKey(SecretKeyId),
-    /// Creates or changes a secret, and restarts the topologies that need it and can restart safely.
+    /// Creates or changes a secret, and restarts the topologies that need it and have checkpoints. From feature level 10,
+    /// leaders propose [`RollOutSecret`](Self::RollOutSecret) instead.
     SetSecret {
         /// The secret's name.
         name: SecretName,
@@ -45,6 +47,10 @@ pub enum RegistryCommand {
     DeleteKilledCheckpoint(u64, Deletion),
     /// Records the addresses of slots that have started to run. Proposed by the leader.
     RecordSlotAddresses(BTreeMap<SlotId, SlotAddress>),
+    /// Creates or changes a secret. Running topologies keep their value until they are given the new one on trial.
+    RollOutSecret(NewSecret),
+    /// Advances the roll-out of secrets in one topology. Proposed by the leader.
+    StepSecrets(SecretSteps),
 }
 
 /// The address at which a slot's process answers probes.

@@ -10,6 +10,7 @@ use squall_types::cluster::{
     AssignmentVersion, BlobId, Revision, SlotId, TopologyName, TopologyVersion, UnixMillis, UserName,
 };
 use squall_types::topology::Resources;
+use squall_types::topology::settings::GUARANTEES;
 
 use crate::{Assignment, Lifecycle, Options, Refusal, Shape, Spread};
 
@@ -173,6 +174,20 @@ impl Deployed {
     /// Returns `true` if this version takes checkpoints.
     pub fn has_checkpoints(&self) -> bool {
         self.shape.checked().topology().checkpoints.is_some()
+    }
+
+    /// Returns `true` if a component has keyed state that exists only in its processes.
+    pub fn has_unsaved_state(&self) -> bool {
+        !self.has_checkpoints() && self.shape.checked().components().iter().any(|it| !it.keeps.is_empty())
+    }
+
+    /// Returns `true` if this version recovers all its state and rows after a restart.
+    pub fn can_restart(&self) -> bool {
+        let guarantees = GUARANTEES.get(&self.shape.checked().topology().config).unwrap_or_default();
+
+        // Only a pipeline states its guarantees. A program without checkpoints can keep state anywhere.
+        let is_stateless = !guarantees.is_empty() && !self.has_unsaved_state();
+        (self.has_checkpoints() || is_stateless) && guarantees.values().all(|it| it.level != "best effort")
     }
 
     /// Returns `true` for a pipeline that [leaves its placement to the cluster](crate::Origin::is_compact).

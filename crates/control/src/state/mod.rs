@@ -16,6 +16,7 @@ mod read;
 mod recovery;
 mod registry;
 mod restore;
+mod rollouts;
 mod scaling;
 mod secrets;
 mod tokens;
@@ -51,6 +52,7 @@ pub use read::Counts;
 pub use recovery::NewEpoch;
 pub(crate) use registry::Registry;
 pub use restore::Heads;
+pub(crate) use rollouts::Rollouts;
 pub(crate) use scaling::Scalings;
 pub use scaling::{Decided, Scaling};
 pub(crate) use upgrades::Upgrades;
@@ -108,6 +110,9 @@ pub struct State {
     /// Written after the autoscaling records unless it is empty, as it always is before level 9.
     #[serde(skip)]
     registry: Registry,
+    /// Written after the registry unless there are none, as is always so before level 10.
+    #[serde(skip)]
+    rollouts: Rollouts,
     /// The owner of each slot, derived from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -157,6 +162,7 @@ impl<'de> Deserialize<'de> for State {
             cells: Cells::new(),
             scalings: Scalings::new(),
             registry: Registry::default(),
+            rollouts: Rollouts::new(),
         })
     }
 }
@@ -186,13 +192,16 @@ impl State {
             cells: Cells::new(),
             scalings: Scalings::new(),
             registry: Registry::default(),
+            rollouts: Rollouts::new(),
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
-        let Self { changes, upgrades, slot_history, cells, scalings, registry, .. } = self;
+        let Self { changes, upgrades, slot_history, cells, scalings, registry, rollouts, .. } = self;
+        // A roll-out belongs to a secret, so the registry is not empty if there is one.
+        let rollouts = (!rollouts.is_empty()).then_some(rollouts);
         let registry = (!registry.is_empty()).then_some(registry);
         let scalings = (!scalings.is_empty() || registry.is_some()).then_some(scalings);
         let cells = (!cells.is_empty() || scalings.is_some()).then_some(cells);
@@ -205,7 +214,14 @@ impl State {
             cells,
             scalings,
             registry,
+            rollouts,
         })
+    }
+
+    /// Adds the decoded roll-outs, after all other sections. Returns `false` if they contradict the rest of the state.
+    pub(crate) fn add_rollouts(&mut self, rollouts: Rollouts) -> bool {
+        self.rollouts = rollouts;
+        self.level >= Supported::SECRET_TRIALS && !self.rollouts.is_empty() && self.rollouts_are_consistent()
     }
 
     /// Adds decoded trailing sections. Returns `false` if they are not canonical or contradict the rest of the state.
@@ -276,18 +292,20 @@ pub(crate) struct TrailingSections<'s> {
     cells: Option<&'s Cells>,
     scalings: Option<&'s Scalings>,
     registry: Option<&'s Registry>,
+    rollouts: Option<&'s Rollouts>,
 }
 
 impl Serialize for TrailingSections<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Postcard writes the elements of a tuple one after another, without their number.
-        let mut sections = serializer.serialize_tuple(6)?;
+        let mut sections = serializer.serialize_tuple(7)?;
         sections.serialize_element(self.changes)?;
         self.upgrades.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.slot_history.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.cells.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.scalings.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.registry.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.rollouts.iter().try_for_each(|it| sections.serialize_element(it))?;
         sections.end()
     }
 }

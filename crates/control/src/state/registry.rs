@@ -66,6 +66,8 @@ impl State {
             RegistryCommand::SetSecret { name, key, sealed, topologies } => {
                 self.set_secret(name, *key, sealed, topologies)
             }
+            RegistryCommand::RollOutSecret(secret) => self.roll_out_secret(secret),
+            RegistryCommand::StepSecrets(steps) => Ok(self.step_secrets(steps)),
             RegistryCommand::DeleteSecret(name) => self.delete_secret(name),
             RegistryCommand::Restart(name) => {
                 self.require_phase(name, Step::Update)?;

@@ -34,6 +34,7 @@ impl State {
     pub fn discard_secrets(&mut self) {
         self.registry.secret_key = None;
         self.registry.secrets.clear();
+        self.rollouts.clear();
     }
 
     pub(super) fn use_secret_key(&mut self, key: SecretKeyId) -> Applied {
@@ -52,6 +53,33 @@ impl State {
         sealed: &[u8],
         topologies: &BTreeSet<TopologyName>,
     ) -> Applied {
+        let old = self.secrets().get(name).cloned();
+        if !self.store_secret(name, key, sealed, topologies)? {
+            return Ok(Vec::new());
+        }
+
+        let mut events = vec![RegistryEvent::SecretSet(name.clone())];
+        for topology in topologies {
+            match old.as_ref().filter(|old| old.topologies.contains(topology)) {
+                None => events.extend(self.grant_secret(name, topology)),
+                Some(old) if old.sealed == sealed => {}
+                Some(_) if self.topology(topology).is_some_and(|it| restarts_for(it, name, false)) => {
+                    events.push(self.restart(topology, Some(name.clone())));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(events)
+    }
+
+    /// Checks and stores a secret. Returns `false` if neither its value nor its topologies change.
+    pub(super) fn store_secret(
+        &mut self,
+        name: &SecretName,
+        key: SecretKeyId,
+        sealed: &[u8],
+        topologies: &BTreeSet<TopologyName>,
+    ) -> Result<bool, Refusal> {
         if self.secret_key() != Some(key) {
             return Err(RegistryRefusal::OtherSecretKey.into());
         }
@@ -60,7 +88,7 @@ impl State {
         let is_same_value = old.is_some_and(|old| old.sealed == sealed);
         let old_topologies = old.map(|old| old.topologies.clone()).unwrap_or_default();
         if is_same_value && old_topologies == *topologies {
-            return Ok(Vec::new());
+            return Ok(false);
         }
 
         self.require_unused(name, old_topologies.difference(topologies))?;
@@ -73,23 +101,22 @@ impl State {
 
         let secret = StoredSecret { sealed: sealed.to_vec(), topologies: topologies.clone(), changed_at: self.now };
         self.registry.secrets.insert(name.clone(), secret);
+        Ok(true)
+    }
 
-        let mut events = vec![RegistryEvent::SecretSet(name.clone())];
-        for topology in topologies {
-            let Some(deployed) = self.topology(topology) else { continue };
-            let is_new = !old_topologies.contains(topology);
+    /// Hands a secret to a topology that did not have it. Returns `None` if the topology does not exist yet.
+    pub(super) fn grant_secret(&mut self, name: &SecretName, topology: &TopologyName) -> Option<RegistryEvent> {
+        let deployed = self.topology(topology)?;
 
-            // A process from before a restore may hold a value that the restored state lacks. An epoch's number is also
-            // its first revision.
-            let is_first_value = is_new && deployed.current.revision.get() >= self.epoch.get();
+        // A process from before a restore may hold a value that the restored state lacks. An epoch's number is also its
+        // first revision.
+        let is_first_value = deployed.current.revision.get() >= self.epoch.get();
 
-            if (is_new || !is_same_value) && restarts_for(deployed, name, is_first_value) {
-                events.push(self.restart(topology, Some(name.clone())));
-            } else if is_new {
-                events.push(RegistryEvent::SecretGranted(topology.clone(), name.clone()));
-            }
+        if restarts_for(deployed, name, is_first_value) {
+            Some(self.restart(topology, Some(name.clone())))
+        } else {
+            Some(RegistryEvent::SecretGranted(topology.clone(), name.clone()))
         }
-        Ok(events)
     }
 
     pub(super) fn delete_secret(&mut self, name: &SecretName) -> Applied {
@@ -97,6 +124,7 @@ impl State {
         self.require_unused(name, secret.topologies.iter())?;
 
         self.registry.secrets.remove(name);
+        self.rollouts.remove(name);
         Ok(vec![RegistryEvent::SecretDeleted(name.clone())])
     }
 

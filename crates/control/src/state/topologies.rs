@@ -238,6 +238,7 @@ impl State {
         self.cells.remove(name);
         self.scalings.remove(name);
         self.registry.controls.remove(name);
+        self.forget_secret_uses(name);
         self.forget_upgrades(name);
         self.release_slots(name);
         for version in gone.versions() {

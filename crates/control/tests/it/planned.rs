@@ -37,11 +37,11 @@ fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
 fn topology(deployed: &Deployed) -> Topology {
     let asked = deployed.options();
     let options = Options {
-        relocates: false,
         max_slots: asked.max_slots.unwrap_or(0),
         anti_affinity: asked.anti_affinity.clone(),
         hard_cpu: asked.hard_cpu,
         hard_memory: asked.hard_memory,
+        ..Options::default()
     };
     let mut topology = Topology::new(deployed.shape().checked(), deployed.current().version, options);
     topology.evenly = deployed.evenly_since().is_some();

@@ -173,7 +173,7 @@ fn lost_rejects(topology: &Checked, component: &v1::ComponentStats) -> Option<v1
         code: squall_types::codes::ROWS_DROPPED.to_string(),
         cause: format!("{} has rejected {count} record(s) that reach no sink", declared_name(topology, id)),
         next_step: "send its stream `rejected` to a sink; the terminal's output has the first reasons".to_owned(),
-        consequence: false,
+        ..v1::Concern::default()
     })
 }
 
@@ -190,7 +190,7 @@ fn problem(topology: &str, name: &str, component: &v1::ComponentStats) -> Option
         code: code.to_string(),
         cause: format!("{name}: {}", problem.cause),
         next_step: "see the terminal's output for details".to_owned(),
-        consequence: false,
+        ..v1::Concern::default()
     })
 }
 

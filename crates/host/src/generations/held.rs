@@ -1,4 +1,5 @@
-//! Delays any checkpoint in which a version on trial has rejected records, until the leader has accepted that version.
+//! Delays the checkpoints of a version on trial: the first until its sources and sinks have opened, and any that covers
+//! rejected records until the leader has accepted them.
 //!
 //! If the version is rolled back instead, the old version restores the previous checkpoint and reads those records
 //! again.
@@ -10,6 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use squall_component::checkpoint::Report;
 use squall_component::checkpoint::storage::Storage;
 use squall_runtime::Monitor;
+use squall_types::cluster::checkpoint_files::Trial;
 use tokio::time::{Instant, sleep};
 
 /// The time by which the leader has learnt of a rejected record. Slots send their metrics once a second.
@@ -26,6 +28,23 @@ pub(super) fn rejections(monitor: &Monitor) -> u64 {
     totals.components.iter().filter_map(|component| component.user.counters.get("rejected")).sum()
 }
 
+/// Waits until a version has opened and `is_accepted`. Completes with `true` if its trial is over.
+fn verdict<'a>(
+    storage: &'a Storage,
+    version: u64,
+    is_accepted: impl Fn(Trial) -> bool + 'a,
+) -> LocalBoxFuture<'a, bool> {
+    Box::pin(async move {
+        loop {
+            match storage.trial(version).await {
+                Ok(None) => return true,
+                Ok(Some(trial)) if !trial.is_opening && is_accepted(trial) => return false,
+                Ok(Some(_)) | Err(_) => sleep(POLL).await,
+            }
+        }
+    })
+}
+
 /// The reports that are withheld from the coordinator, so that the checkpoint cannot commit yet.
 pub(super) struct Held<'a> {
     storage: &'a Storage,
@@ -37,24 +56,18 @@ pub(super) struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
-    pub(super) fn new(storage: &'a Storage, version: u64) -> Self {
-        Self { storage, version, reports: Vec::new(), verdict: None, is_over: false }
+    /// With `is_opening`, holds the first checkpoint until the leader has seen the sources and sinks open.
+    pub(super) fn new(storage: &'a Storage, version: u64, is_opening: bool) -> Self {
+        let verdict = is_opening.then(|| verdict(storage, version, |_| true));
+        Self { storage, version, reports: Vec::new(), verdict, is_over: false }
     }
 
-    /// Holds the checkpoint in progress. Returns `false` if the trial is over.
+    /// Holds the checkpoint in progress, which covers rejected records. Returns `false` if the trial is over.
     pub(super) fn begin(&mut self) -> bool {
-        let (storage, version, began) = (self.storage, self.version, Instant::now());
-        let verdict = async move {
-            loop {
-                match storage.trial(version).await {
-                    Ok(None) => return true,
-                    Ok(Some(trial)) if !trial.holds && began.elapsed() >= REPORTED_IN => return false,
-                    Ok(Some(_)) | Err(_) => sleep(POLL).await,
-                }
-            }
-        };
         if !self.is_over {
-            self.verdict = Some(Box::pin(verdict));
+            let began = Instant::now();
+            let is_accepted = move |trial: Trial| !trial.holds && began.elapsed() >= REPORTED_IN;
+            self.verdict = Some(verdict(self.storage, self.version, is_accepted));
         }
         !self.is_over
     }
@@ -81,7 +94,7 @@ impl<'a> Held<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
+    use squall_types::cluster::checkpoint_files::TRIAL_KEY;
     use tokio::time::timeout;
 
     use super::*;
@@ -96,16 +109,36 @@ mod tests {
             home.swap(TRIAL_KEY, expected, value.into()).await.unwrap();
         };
         let saved = || Report::Saved { checkpoint: 1, entries: Vec::new(), pause_ns: 0, all_assigned: true };
-        let mut held = Held::new(&storage, 2);
-        write(Trial { version: 2, holds: false }.encode()).await;
+        let mut held = Held::new(&storage, 2, false);
+        write(Trial { version: 2, holds: false, is_opening: false }.encode()).await;
         assert!(held.filter(0, saved()).is_some(), "a checkpoint without rejections does not wait");
 
         assert!(held.begin() && held.filter(0, saved()).is_none() && held.filter(1, Report::Request).is_some());
         assert!(timeout(Duration::from_secs(2), held.released()).await.is_err(), "the leader has no metrics yet");
-        write(Trial { version: 2, holds: true }.encode()).await;
+        write(Trial { version: 2, holds: true, is_opening: false }.encode()).await;
         assert!(timeout(Duration::from_secs(60), held.released()).await.is_err());
         write(Vec::new()).await;
         assert_eq!(held.released().await.len(), 1);
         assert!(!held.begin() && held.filter(0, saved()).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_checkpoint_waits_until_the_version_has_opened() {
+        let home = Arc::new(MemoryStore::default());
+        let storage = Storage::new(home.clone());
+        let write = async |is_opening| {
+            let expected = home.get(TRIAL_KEY).await.unwrap().map(|cell| cell.version);
+            let trial = Trial { version: 2, holds: true, is_opening };
+            home.swap(TRIAL_KEY, expected, trial.encode().into()).await.unwrap();
+        };
+        let saved = || Report::Saved { checkpoint: 1, entries: Vec::new(), pause_ns: 0, all_assigned: true };
+
+        write(true).await;
+        let mut held = Held::new(&storage, 2, true);
+        assert!(held.filter(0, saved()).is_none());
+        assert!(timeout(Duration::from_secs(60), held.released()).await.is_err());
+
+        write(false).await;
+        assert_eq!(held.released().await.len(), 1, "a checkpoint without rejections needs no further verdict");
     }
 }

@@ -12,6 +12,7 @@ use squall_component::checkpoint::storage::Claim;
 use squall_component::checkpoint::{Generation, Report};
 use squall_runtime::checkpoint::{self, Coordinator, Ended};
 use squall_runtime::transport::Session;
+use squall_types::cluster::checkpoint_files::Trial;
 use squall_types::cluster::{Peer, Placement, Revision, SlotId, Step};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -52,8 +53,8 @@ struct Started {
     claim: Claim,
     senders: Senders,
     receivers: Receivers,
-    /// Whether this version may still be rolled back.
-    on_trial: bool,
+    /// The version's trial, if it may still be rolled back.
+    trial: Option<Trial>,
 }
 
 /// Coordinates generations. Every slot has one, but it is active in only one slot of the topology.
@@ -112,9 +113,9 @@ impl Lead {
         });
     }
 
-    fn wait_for(&self, reason: String) {
+    fn wait_for(&self, reason: String, unanswered: Option<&SlotId>) {
         self.status.send_if_modified(|status| {
-            status.wait_for(reason);
+            status.wait_for(reason, unanswered.cloned());
             // Do not notify watchers: the reason appears only in metrics, so no heartbeat is needed.
             false
         });
@@ -170,24 +171,27 @@ impl Lead {
         let Context { setup, storage, .. } = &*self.context;
         let topology = setup.program.topology();
         if layout.slots.values().flat_map(Peer::tasks).count() < usize::from(topology.task_count()) {
-            self.wait_for("executors that have no slot".to_owned());
+            self.wait_for("executors that have no slot".to_owned(), None);
             return pending().await;
         }
         let since = self.status.borrow().waiting.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         let patient_until = is_moving.then(|| since + HANDOVER);
-        let (senders, receivers) =
-            gather((&self.context, &self.gate), layout, patient_until, |slot| self.wait_for(slot)).await;
-        self.wait_for("the checkpoint store".to_owned());
+        let waiting = |slot: &SlotId, cause: &str| self.wait_for(format!("slot {slot} ({cause})"), Some(slot));
+        let (senders, receivers) = gather((&self.context, &self.gate), layout, patient_until, waiting).await;
+        self.wait_for("the checkpoint store".to_owned(), None);
         let token = u128::from(layout.version.get()) << 64 | u128::from(setup.membership.incarnation.get());
-        let on_trial = takeover::retry(async || Ok(storage.trial(setup.version.get()).await?)).await?.is_some();
-        Ok(Started { claim: checkpoint::claim(storage, topology, token).await?, senders, receivers, on_trial })
+        let trial = takeover::retry(async || Ok(storage.trial(setup.version.get()).await?)).await?;
+        Ok(Started { claim: checkpoint::claim(storage, topology, token).await?, senders, receivers, trial })
     }
 
     /// Runs a claimed generation until it fails, or a new desired state ends it.
     async fn supervise(&self, started: Started, layout: &Placement, orders: &mut Orders) -> Result<Outcome, Failure> {
-        let (Started { claim, senders, mut receivers, on_trial }, setup) = (started, &self.context.setup);
+        let Started { claim, senders, mut receivers, trial } = started;
+        let setup = &self.context.setup;
+        let held = Held::new(&self.context.storage, setup.version.get(), trial.is_some_and(|it| it.is_opening));
+
         let (generation, placement) = (Generation::of(&claim), layout.clone());
-        let start = Start { generation, placement, trial: false, reports_rejections: on_trial };
+        let start = Start { generation, placement, trial: false, reports_rejections: trial.is_some() };
         senders.broadcast(&ToMember::Start(Box::new(start))).await;
         let (reporter, reports) = mpsc::channel(Session::CAPACITY);
         let (commanders, commands) = layout.slots.iter().map(|_| mpsc::channel(Session::CAPACITY)).unzip();
@@ -211,7 +215,7 @@ impl Lead {
         tokio::select! {
             biased;
             outcome = self.follow(orders, layout, &stop) => return Ok(outcome),
-            failure = self.relay(&mut receivers, layout, reporter, &stop) => return Err(failure),
+            failure = self.relay(&mut receivers, layout, held, reporter, &stop) => return Err(failure),
             ended = work => ended?,
             () = senders.forward(commands) => {}
         }
@@ -254,16 +258,16 @@ impl Lead {
         &self,
         receivers: &mut Receivers,
         layout: &Placement,
+        mut held: Held<'_>,
         reporter: mpsc::Sender<(usize, Report)>,
         stop: &impl Fn(),
     ) -> Failure {
         let mut starting: BTreeMap<usize, &SlotId> = layout.slots.keys().enumerate().collect();
         let show = |starting: &BTreeMap<usize, &SlotId>| match starting.values().next() {
-            Some(slot) => self.wait_for(format!("slot {slot} to restore its state and connect")),
+            Some(slot) => self.wait_for(format!("slot {slot} to restore its state and connect"), None),
             None => self.status.send_modify(|status| status.waiting = None),
         };
         show(&starting);
-        let mut held = Held::new(&self.context.storage, self.context.setup.version.get());
         loop {
             let reports: Vec<_> = tokio::select! {
                 biased;
@@ -307,7 +311,7 @@ impl Lead {
             takeover::run(&self.context, layout.version, step, source_slots).await?;
             *taken_over = step;
         }
-        let (senders, mut receivers) = gather((&self.context, &self.gate), &layout, None, drop).await;
+        let (senders, mut receivers) = gather((&self.context, &self.gate), &layout, None, |_, _| {}).await;
         let manifest = takeover::retry(async || Ok(storage.latest(setup.program.topology()).await?)).await?;
         layout.slots.values_mut().for_each(|peer| peer.address = None);
         let mut starting = layout.slots.len();

@@ -33,12 +33,13 @@ pub(super) struct Receivers(Vec<(SlotId, BoxStream<'static, Bytes>)>);
 
 /// Opens a session with each slot of a placement, and retries until all have accepted.
 ///
-/// Until `patient_until`, slots may finish their previous generation first. `waiting` is told which slot is missing.
+/// Until `patient_until`, slots may finish their previous generation first. `waiting` is told which slot is missing, and
+/// why.
 pub(super) async fn gather(
     (context, gate): (&Context, &Gate),
     placement: &Placement,
     patient_until: Option<Instant>,
-    waiting: impl Fn(String),
+    waiting: impl Fn(&SlotId, &str),
 ) -> (Senders, Receivers) {
     let missing = RefCell::new(BTreeMap::new());
     let note = |slot: &SlotId, cause: Option<String>| {
@@ -47,7 +48,9 @@ pub(super) async fn gather(
             Some(cause) => missing.insert(slot.clone(), cause),
             None => missing.remove(slot),
         };
-        missing.first_key_value().into_iter().for_each(|(slot, cause)| waiting(format!("slot {slot} ({cause})")));
+        if let Some((slot, cause)) = missing.first_key_value() {
+            waiting(slot, cause);
+        }
     };
     let setup = &context.setup;
     let open = async |slot: &SlotId, address: Option<&str>| {

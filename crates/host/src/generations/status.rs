@@ -105,6 +105,8 @@ pub(super) struct Status {
     pub leads: bool,
     /// The time at which the next generation began to wait, and the reason.
     pub waiting: Option<(Instant, String)>,
+    /// The slot that has not accepted its session, if that is the reason.
+    unanswered: Option<SlotId>,
     pub running: Option<CoordinatorHandle>,
     /// The statistics of the last generation that ended.
     earlier: Option<CheckpointStats>,
@@ -145,7 +147,9 @@ impl Status {
     }
 
     /// Records the reason why the next generation has not started yet.
-    pub(super) fn wait_for(&mut self, reason: String) {
+    pub(super) fn wait_for(&mut self, reason: String, unanswered: Option<SlotId>) {
+        self.unanswered = unanswered;
+
         let since = self.waiting.take().map_or_else(Instant::now, |(since, _)| since);
         self.waiting = Some((since, reason));
     }
@@ -183,6 +187,7 @@ impl Status {
         }
         if let Some((since, reason)) = &self.waiting {
             (stats.waiting_for, stats.waiting_ms) = (reason.clone(), millis(since.elapsed()));
+            stats.unanswered = self.unanswered.as_ref().map(Into::into);
         }
         Some(stats)
     }

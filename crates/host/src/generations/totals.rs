@@ -60,6 +60,7 @@ impl Totals {
 /// Clears the values that describe running tasks. Rows that were not committed count as lost, and are read again.
 fn stopped(mut it: v1::ComponentStats) -> v1::ComponentStats {
     it.opening = false;
+    it.stopped = true;
     it.lost += std::mem::take(&mut it.pending);
     (it.oldest_pending_ms, it.queued_rows, it.event_time, it.problem) = (0, 0, None, None);
     (it.gauges, it.texts, it.task_times, it.task_loads, it.issues) = Default::default();

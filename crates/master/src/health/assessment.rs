@@ -4,7 +4,7 @@ use squall_control::leader::{Assessment, Assessments};
 use squall_control::{Deployed, State};
 use squall_types::cluster::{TopologyName, UnixMillis};
 
-use super::{trial, uncommitted};
+use super::{opening, trial, uncommitted};
 use crate::soft_state::View;
 
 /// Assesses the named topologies.
@@ -14,6 +14,8 @@ pub(crate) fn assess(state: &State, view: &View, names: &[TopologyName], now: Un
         let has_problem = view.components.iter().any(|it| it.problem.is_some() && it.topology == name.as_str());
         let assessment = Assessment {
             verdict: trial::judge(state, view, name, now),
+            opening: opening::of_update(state, view, topology),
+            secrets: opening::of_secrets(state, view, topology),
             may_reject_more: trial::may_reject_more(state, view, topology),
             may_have_uncommitted_output: uncommitted::delays_removal(state, view, topology),
             has_problem: has_problem || uncommitted::kept_output(view, topology).is_some(),

@@ -105,7 +105,12 @@ mod tests {
             amber(of("b"), LATE, "late in b", ""),
             red(of("a"), codes::NO_PROGRESS, "pending", ""),
             amber(of("a"), LATE, "late", ""),
-            amber("worker w".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of a: memory", ""),
+            crate::health::released::concern(amber(
+                "worker w".to_owned(),
+                codes::SLOT_OUT_OF_MEMORY,
+                "slot 0 of a: memory",
+                "",
+            )),
             amber(of("a"), codes::COMPONENT_PROBLEM, "cannot connect", ""),
         ];
         let expected =
@@ -124,17 +129,5 @@ mod tests {
         };
         assert_eq!(concerns("w"), ["Amber cut off", "> Amber silent", "> Amber waiting"]);
         assert_eq!(concerns("other"), ["Amber silent", "> Amber waiting", "Amber cut off"]);
-    }
-
-    #[test]
-    fn the_issues_of_a_slot_are_about_its_topology() {
-        for (cause, topology) in [
-            ("slot 3 of word-count: state was lost", Some("word-count")),
-            ("slot 0 of a cannot reach w/1", Some("a")),
-            ("slot 0 runs a@2 from epoch 1, one of many", None),
-            ("the worker is dead", None),
-        ] {
-            assert_eq!(topology_of(&amber("worker w".to_owned(), codes::WORKER_AMBER, cause, "")), topology);
-        }
     }
 }

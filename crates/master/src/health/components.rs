@@ -21,7 +21,12 @@ const LONGEST: usize = 1 << 10;
 pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) -> Vec<v1::Concern> {
     let mut concerns = super::checkpoints::concerns(state, view, only);
     for (topology, reports) in by_version(state, view, only) {
-        concerns.extend(problems(topology, &reports));
+        // The problems of a version on standby are over, or were the reason for replacing it.
+        let is_replaced =
+            state.topology(topology.name()).is_some_and(|it| it.current().version > topology.current().version);
+        if !is_replaced {
+            concerns.extend(problems(topology, &reports));
+        }
         if topology.lifecycle() == Lifecycle::Active {
             let holds = holds(topology.shape().checked(), &reports);
             concerns.extend(holds.iter().filter_map(|hold| hold.concern(topology.name())));
@@ -294,7 +299,9 @@ mod tests {
 
     #[test]
     fn a_component_has_one_issue_and_a_fatal_one_is_red() {
-        let problem = |fatal, cause: &str| Some(v1::TaskProblem { task: 2, fatal, cause: cause.to_owned() });
+        let problem = |fatal, cause: &str| {
+            Some(v1::TaskProblem { task: 2, fatal, cause: cause.to_owned(), ..Default::default() })
+        };
         let (concerns, _) = judge(vec![
             report("count", Vec::new(), problem(false, "slow")),
             report("words", Vec::new(), problem(false, "broker\x1bdown")),

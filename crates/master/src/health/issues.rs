@@ -185,13 +185,9 @@ pub(crate) fn without_program(topology: &Deployed) -> Option<v1::Concern> {
     })
 }
 
-/// Returns the topology that an issue is about. A worker begins the issues of its slots with `slot NUMBER of TOPOLOGY`.
+/// Returns the topology that an issue is about.
 pub(crate) fn topology_of(concern: &v1::Concern) -> Option<&str> {
-    if !concern.subject.starts_with("worker ") {
-        return concern.subject.strip_prefix("topology ");
-    }
-    let (number, rest) = concern.cause.strip_prefix("slot ")?.split_once(" of ")?;
-    number.parse::<u16>().ok().and(rest.split([':', ' ']).next())
+    if concern.topology.is_empty() { concern.subject.strip_prefix("topology ") } else { Some(&concern.topology) }
 }
 
 pub(crate) fn amber(
@@ -208,7 +204,7 @@ pub(crate) fn red(subject: String, code: Code, cause: impl Into<String>, next_st
 }
 
 fn concern(health: v1::Health, subject: String, code: Code, cause: String, next_step: String) -> v1::Concern {
-    v1::Concern { health: health.into(), subject, code: code.to_string(), cause, next_step, consequence: false }
+    v1::Concern { health: health.into(), subject, code: code.to_string(), cause, next_step, ..v1::Concern::default() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
 pub(crate) mod assessment;
+mod blame;
 pub(crate) mod causes;
 pub(crate) mod certificates;
 pub(crate) mod checkpoints;
@@ -8,9 +9,12 @@ pub(crate) mod components;
 pub(crate) mod dropped;
 mod isolated;
 pub(crate) mod issues;
+pub(crate) mod opening;
 pub(crate) mod outdated;
 pub(crate) mod progress;
+pub(crate) mod released;
 mod restored;
+pub(crate) mod rollouts;
 pub(crate) mod shortfall;
 mod silence;
 pub(crate) mod symptoms;
@@ -72,6 +76,7 @@ pub(crate) fn topology_issues(
     }
     concerns.extend(view.blocked.iter().filter(|it| is_selected(it.topology.as_str())).map(blocked));
     concerns.extend(restored::concern(state, only));
+    concerns.extend(rollouts::concerns(state, only));
     concerns.extend(isolated::concerns(state, view, now, only));
     concerns.extend(recent(state, now, only));
     concerns
@@ -149,6 +154,9 @@ impl ClusterSnapshot<'_> {
             let others: BTreeSet<_> = version.slots().filter(|it| *it != slot && error(it) == error(slot)).collect();
             if !others.is_empty() {
                 concern.cause += &format!(" (the same in {} more of its slots)", others.len());
+            }
+            if blame::write_error(view, &slot.worker).is_some() {
+                concern.next_step = format!("repair the disk of {0}, or run: squall drain {0}", slot.worker);
             }
             // A standby version that fails does not affect the current one.
             if self.state.topology(version.name()).is_some_and(|it| it.current().version != version.current().version) {
@@ -311,6 +319,7 @@ impl ClusterSnapshot<'_> {
             let next_step = match seen.status {
                 WorkerStatus::Open | WorkerStatus::Unreported | WorkerStatus::Draining => return None,
                 WorkerStatus::Left if !in_use => return None,
+                WorkerStatus::Quarantined if blame::explains_quarantine(seen) => return None,
                 WorkerStatus::Quarantined if let Some(issue) = issues::healed(self.state, name) => return Some(issue),
                 WorkerStatus::Quarantined => format!(
                     "check the worker's log, network and load for why it keeps disconnecting; after \
@@ -345,7 +354,8 @@ impl ClusterSnapshot<'_> {
                 next_step,
             )
         });
-        view.workers.iter().filter_map(concern).chain(rejected).collect()
+        let blamed = view.workers.iter().flat_map(|(name, seen)| blame::concerns(view, name, seen));
+        view.workers.iter().filter_map(concern).chain(blamed).chain(rejected).collect()
     }
 
     /// Reports unplaced executors, with one issue for each topology and reason.

@@ -384,6 +384,7 @@ mod tests {
                 kept: [].into(),
                 leaving: false,
                 usage: [].into(),
+                blame: Default::default(),
             };
             let applied = [(worker("w"), Applied { behind_for, ..Applied::default() })].into();
             workers_behind(&View { workers: [(worker("w"), seen)].into(), applied, ..View::default() }).len()

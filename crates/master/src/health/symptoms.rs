@@ -1,19 +1,17 @@
 //! Finds the evidence for healing in the slots' metrics and the workers' reports.
-//!
-//! Released programs describe a broken link only as text, so this module reads those texts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use squall_control::leader::{Diagnoses, Diagnosis, Fault, SlotReports, SlotState, Symptom};
+use squall_control::leader::{Diagnoses, Diagnosis, Fault, SlotReport, SlotReports, SlotState, Symptom};
 use squall_control::{Deployed, State};
 use squall_proto::live::declared_name;
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, WorkerName};
-use squall_types::{Code, codes};
+use squall_types::{Code, ProblemKind, codes};
 
 use super::components::printable;
-use crate::api::convert::settings::guarantees;
+use super::issues::last_failure;
 use crate::soft_state::{DaemonReport, is_in_snapshot};
 
 /// The error code for a slot that has paused because its disk is full.
@@ -38,6 +36,7 @@ impl Evidence<'_> {
 
     fn of_topology(&self, topology: &Deployed) -> Diagnosis {
         let mut diagnosis = Diagnosis { is_up: true, ..Diagnosis::default() };
+        let mut stops_process = false;
 
         for slot in topology.slots().collect::<BTreeSet<_>>() {
             let mut faults = self.reported_by_worker(topology, slot);
@@ -47,63 +46,75 @@ impl Evidence<'_> {
 
             if let Some(checkpoints) = stats.and_then(|it| it.checkpoints.as_ref()) {
                 diagnosis.is_up &= checkpoints.waiting_for.is_empty();
-
-                // The text is `slot WORKER/NUMBER (CAUSE)` while a slot has not accepted its session.
-                let waiting = checkpoints.waiting_for.strip_prefix("slot ").and_then(|it| it.split_once(" ("));
-                faults.extend(waiting.and_then(|(peer, _)| self.broken_link(topology, slot, peer)));
+                faults.extend(checkpoints.unanswered.as_ref().and_then(|peer| self.broken_link(topology, slot, peer)));
             }
 
             for component in components {
-                let problem = component.problem.as_ref().filter(|it| !it.fatal);
-                if problem.is_some() || is_in_snapshot(component) {
+                let fault = component.problem.as_ref().and_then(|problem| Some((fault_of(problem)?, &problem.cause)));
+                if fault.is_some() || is_in_snapshot(component) {
                     diagnosis.progress = diagnosis.progress.wrapping_add(work_done(component));
                 }
 
                 let name = declared_name(topology.shape().checked(), &component.component);
-                faults.extend(problem.map(|it| (Fault::Server, printable(&format!("{name}: {}", it.cause)))));
+                faults.extend(fault.map(|(fault, cause)| (fault, printable(&format!("{name}: {cause}")))));
             }
+
+            // A slot without a process has already lost whatever a move would lose.
+            let has_process = self.reported.of_version(slot, topology).is_none_or(|it| !is_without_process(it));
+            stops_process |= has_process && !faults.is_empty();
 
             let symptom = |(fault, cause)| Symptom { worker: slot.worker.clone(), fault, cause };
             diagnosis.symptoms.extend(faults.into_iter().map(symptom));
         }
 
-        diagnosis.can_restart = !diagnosis.symptoms.is_empty() && can_restart(topology);
+        diagnosis.can_restart = !diagnosis.symptoms.is_empty() && (!stops_process || topology.can_restart());
         diagnosis
     }
 
     /// Returns the faults of a slot that its worker's heartbeats show.
     fn reported_by_worker(&self, topology: &Deployed, slot: &SlotId) -> Vec<(Fault, String)> {
         let mut faults = Vec::new();
+        let report = self.reported.of_version(slot, topology);
+        let is_waiting = report.is_some_and(|it| it.state == SlotState::Waiting);
         let full_disk = || (Fault::Disk, format!("the disk of {} is full", slot.worker));
 
-        let usage = self.daemons.get(&slot.worker).and_then(|it| it.usage.as_ref());
-        let is_full = usage.is_some_and(|it| it.disk_size_bytes > 0 && it.disk_available_bytes < FULL_BELOW_BYTES);
-        if is_full && self.reported.of_version(slot, topology).is_some_and(|it| it.state == SlotState::Waiting) {
-            faults.push(full_disk());
+        if let Some(usage) = self.daemons.get(&slot.worker).and_then(|it| it.usage.as_ref()) {
+            if !usage.write_error.is_empty() {
+                faults.push((Fault::Disk, printable(&usage.write_error)));
+            } else if is_waiting && usage.disk_size_bytes > 0 && usage.disk_available_bytes < FULL_BELOW_BYTES {
+                faults.push(full_disk());
+            }
+        }
+
+        if let Some(report) = report.filter(|it| it.is_down()) {
+            faults.push((Fault::Start, printable(last_failure(report).unwrap_or_default())));
         }
 
         for issue in self.issues.get(&slot.worker).into_iter().flatten() {
-            let Some(text) = issue.cause.strip_prefix(&format!("slot {} of {}", slot.number, topology.name())) else {
-                continue;
-            };
+            let code = issue.code.parse();
+            if code == Ok(codes::PACKAGE_NOT_HAD) && is_waiting {
+                faults.push((Fault::Start, printable(&issue.cause)));
+            }
 
-            if issue.code.parse() == Ok(DISK_FULL) && text.starts_with(':') {
+            let is_own = issue.topology == topology.name().as_str() && issue.slot == Some(slot.into());
+            if !is_own {
+                continue;
+            }
+
+            if code == Ok(DISK_FULL) {
                 faults.push(full_disk());
-            } else if issue.code.parse() == Ok(codes::CHECKPOINT_STORE_FAILED) && topology.has_checkpoints() {
-                faults.extend(text.strip_prefix(": ").map(|cause| (Fault::Server, printable(cause))));
-            } else if issue.code.parse() == Ok(codes::SLOT_UNREACHED) && text.starts_with(' ') {
-                // The text lists each peer as `WORKER/NUMBER at ADDRESS (CAUSE)`.
-                faults.extend(text.split(' ').filter_map(|word| self.broken_link(topology, slot, word)));
+            } else if code == Ok(codes::CHECKPOINT_STORE_FAILED) && topology.has_checkpoints() {
+                faults.push((Fault::Server, printable(&issue.cause)));
+            } else if code == Ok(codes::SLOT_UNREACHED) {
+                faults.extend(issue.peers.iter().filter_map(|peer| self.broken_link(topology, slot, peer)));
             }
         }
         faults
     }
 
     /// Returns the fault for a peer that `slot` cannot reach, if that peer is listening on another worker.
-    fn broken_link(&self, topology: &Deployed, slot: &SlotId, peer: &str) -> Option<(Fault, String)> {
-        let (worker, number) = peer.split_once('/')?;
-        let peer = SlotId { worker: worker.parse().ok()?, number: number.parse().ok()? };
-
+    fn broken_link(&self, topology: &Deployed, slot: &SlotId, peer: &v1::Slot) -> Option<(Fault, String)> {
+        let peer = peer.id()?;
         let report = self.reported.of_version(&peer, topology)?;
         let is_listening = !report.address.is_empty() && report.state != SlotState::Stopping;
         let is_peer = peer.worker != slot.worker && topology.slots().any(|it| *it == peer);
@@ -122,23 +133,30 @@ fn work_done(component: &v1::ComponentStats) -> u64 {
     }
 }
 
-/// Returns `true` if a topology recovers all its state and rows after a crash.
-fn can_restart(topology: &Deployed) -> bool {
-    let guarantees = guarantees(topology);
-    let checked = topology.shape().checked();
+/// Returns the fault that a component's problem shows, or `None` if only an operator can cure it.
+fn fault_of(problem: &v1::TaskProblem) -> Option<Fault> {
+    match problem.problem_kind() {
+        ProblemKind::HostRefused => Some(Fault::Server),
+        _ if problem.fatal => None,
+        ProblemKind::Refused => Some(Fault::Refused),
+        // Another worker's probe of a local address would reach another server.
+        ProblemKind::Unreachable(address) if !address.is_machine_local() => Some(Fault::Unreachable(address)),
+        _ => Some(Fault::Server),
+    }
+}
 
-    // Only a pipeline states its guarantees. A program without checkpoints can keep state anywhere.
-    let is_stateless = !guarantees.is_empty() && checked.components().iter().all(|it| it.keeps.is_empty());
-    (topology.has_checkpoints() || is_stateless) && guarantees.iter().all(|it| it.level != "best effort")
+fn is_without_process(report: &SlotReport) -> bool {
+    report.is_down() || report.state == SlotState::Waiting
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use squall_control::leader::SlotReport;
+    use squall_types::{ServerAddress, TaskId};
 
     use super::*;
     use crate::health::issues::amber;
+    use crate::health::released;
     use crate::testing::{History, running, slot, topology, worker};
 
     /// Diagnoses `words`, which has a slot on `a` and one on `b`. The arguments are the reports of the first.
@@ -156,10 +174,10 @@ mod tests {
         history.submits_edited("words", None, &[], edit);
         history.assigns("words", &[slot("a", 0), slot("b", 0)]);
 
-        let issue = issue.map(|(code, cause)| amber("worker a".to_owned(), code, cause, ""));
+        let issue = issue.map(|(code, cause)| released::concern(amber("worker a".to_owned(), code, cause, "")));
         let issues = [(worker("a"), Vec::from_iter(issue))].into();
         let first = slot("a", 0);
-        let stats = v1::SlotStats { topology: "words".to_owned(), ..stats };
+        let stats = released::stats(v1::SlotStats { topology: "words".to_owned(), ..stats });
 
         let metrics = [(&first, &stats)].into();
         let evidence = Evidence { reported: &reported, issues: &issues, daemons: &BTreeMap::new(), metrics };
@@ -173,11 +191,15 @@ mod tests {
     }
 
     fn retrying_sink(fatal: bool) -> v1::SlotStats {
+        failing_sink(fatal, &ProblemKind::Unknown)
+    }
+
+    fn failing_sink(fatal: bool, kind: &ProblemKind) -> v1::SlotStats {
         let sink = v1::ComponentStats {
             component: "count".to_owned(),
             executed: 99,
             counters: [("written".to_owned(), 7)].into(),
-            problem: Some(v1::TaskProblem { task: 2, fatal, cause: "no answer".to_owned() }),
+            problem: Some(v1::TaskProblem::new(TaskId::new(2), fatal, kind, "no answer".to_owned())),
             ..Default::default()
         };
         v1::SlotStats { components: vec![sink], ..Default::default() }
@@ -205,7 +227,8 @@ mod tests {
             |description: &mut serde_json::Value| description["checkpoints"] = json!({ "interval": "1s" });
         let issue = Some((codes::CHECKPOINT_STORE_FAILED, "slot 0 of words: no answer"));
 
-        let symptom = Symptom { worker: worker("a"), fault: Fault::Server, cause: "no answer".to_owned() };
+        let symptom =
+            Symptom { worker: worker("a"), fault: Fault::Server, cause: "slot 0 of words: no answer".to_owned() };
         assert_eq!(diagnose(with_checkpoints, issue, v1::SlotStats::default()).symptoms, [symptom]);
         assert_eq!(faults(issue, ""), []);
     }
@@ -218,6 +241,22 @@ mod tests {
         assert_eq!(diagnosis.symptoms, [Symptom { worker: worker("a"), fault: Fault::Server, cause }]);
         assert_eq!(diagnosis.progress, 7);
         assert_eq!(diagnose(|_| {}, None, retrying_sink(true)).symptoms, []);
+    }
+
+    #[test]
+    fn the_kind_of_a_problem_decides_its_fault() {
+        let address = |host| ServerAddress::new(host, 5432).unwrap();
+        for (fatal, kind, expected) in [
+            (false, ProblemKind::Unreachable(address("db")), Some(Fault::Unreachable(address("db")))),
+            (false, ProblemKind::Unreachable(address("127.0.0.1")), Some(Fault::Server)),
+            (false, ProblemKind::Silent, Some(Fault::Server)),
+            (false, ProblemKind::Refused, Some(Fault::Refused)),
+            (true, ProblemKind::Refused, None),
+            (true, ProblemKind::HostRefused, Some(Fault::Server)),
+        ] {
+            let mut symptoms = diagnose(|_| {}, None, failing_sink(fatal, &kind)).symptoms;
+            assert_eq!(symptoms.pop().map(|it| it.fault), expected, "{kind:?}");
+        }
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Compares a new version with the one on standby, to decide whether an upgrade has succeeded.
 
-use squall_control::leader::Verdict;
-use squall_control::leader::trial::{OBSERVE, ack_deadline, is_compared};
+use squall_control::leader::trial::{OBSERVE, ack_deadline, is_compared, is_opening};
+use squall_control::leader::{Opening, Verdict};
 use squall_control::{Deployed, Stage, State};
 use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
 
 use super::components::printable;
+use super::opening;
 use super::progress::{after_colon, blocked};
 use crate::soft_state::{ComponentProgress, Outcomes, Trend, VersionProgress, View};
 
@@ -21,6 +22,16 @@ const RECORDS: Measure = |it| it.records;
 
 /// Judges the current version of a topology whose previous version is on standby.
 pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
+    let verdict = compare(state, view, name, now);
+    let Some(topology) = state.topology(name).filter(|_| verdict == Verdict::Passed) else { return verdict };
+
+    let is_pending =
+        is_opening(state, topology) || matches!(opening::of_update(state, view, topology), Opening::Pending(_));
+    if is_pending { Verdict::Unproven } else { Verdict::Passed }
+}
+
+/// Compares the rows of the two versions.
+fn compare(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
     let standby = state.standby(name).filter(|it| it.stage() == Stage::Wait && !it.standby_period().is_zero());
     let Some((standby, new)) = standby.zip(state.topology(name)) else { return Verdict::Passed };
     if !is_compared(new) {
@@ -39,7 +50,9 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     let was_failing =
         before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name, TUPLES) >= 1.0 - MARGIN);
     // Also excuse a version whose checkpoint is held for rejected records, because that delays all acks.
-    let is_exempt = was_failing || old.has_checkpoints() && rejects_more(before, after);
+    let has_outage = opening::has_outage(state, new, after);
+    let is_exempt =
+        was_failing || has_outage || is_opening(state, new) || old.has_checkpoints() && rejects_more(before, after);
     if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !is_exempt)) {
         return Verdict::Worse(reason);
     }
@@ -53,7 +66,11 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     let is_recovering = view.checkpoints.iter().any(|it| {
         (it.stats.failures > 0 || !it.stats.waiting_for.is_empty()) && new.slots().any(|slot| *slot == it.slot)
     });
-    if has_started && !is_recovering && new.slots().all(is_steady) && !awaits_success(new, before, after) {
+    if has_started
+        && !is_recovering
+        && new.slots().all(is_steady)
+        && (has_outage || !awaits_success(new, before, after))
+    {
         Verdict::Passed
     } else {
         Verdict::Unproven
@@ -95,8 +112,8 @@ fn awaits_success(new: &Deployed, before: &VersionProgress, after: &VersionProgr
 
 /// Describes a component that is failing in the new version and was not in the old one.
 fn worse(before: &VersionProgress, after: &VersionProgress) -> Option<String> {
-    let fatal = after.components.iter().find_map(|(name, it)| Some((name, it.fatal.as_ref()?)));
-    if let Some((name, cause)) = fatal.filter(|_| before.components.values().all(|it| it.fatal.is_none())) {
+    let fatal = after.components.iter().find_map(|(name, it)| Some((name, it.fatal()?)));
+    if let Some((name, cause)) = fatal.filter(|_| before.components.values().all(|it| it.fatal().is_none())) {
         return Some(format!("component {} failed: {}", printable(name), printable(cause)));
     }
     let describe = |measure: Measure, name: &str, it: &ComponentProgress, outcome: &str, cause: &str| {

@@ -85,10 +85,9 @@ fn blocker(state: &State, view: &View, topology: &Deployed) -> Option<String> {
 
 /// Describes the output that a topology keeps for a removed sink.
 pub(crate) fn kept_output(view: &View, topology: &Deployed) -> Option<String> {
-    // Match the topology by the prefix that a worker puts before a slot's issue.
-    let (code, owner) = (OUTPUT_KEPT.to_string(), format!(" of {}: ", topology.name()));
-    let mut kept = view.concerns.values().flatten().filter(|it| it.code == code);
-    kept.find_map(|it| Some(it.cause.split_once(&owner)?.1.to_owned()))
+    let mut issues = view.concerns.values().flatten();
+    let kept = issues.find(|it| it.code.parse() == Ok(OUTPUT_KEPT) && it.topology == topology.name().as_str())?;
+    Some(kept.cause.clone())
 }
 
 /// Returns `true` if a killed topology must not be removed after its wait, because its last commit is not confirmed.
@@ -167,7 +166,12 @@ mod tests {
             topology: "words".to_owned(),
             component: component.to_owned(),
             task_times: Vec::new(),
-            problem: Some(v1::TaskProblem { task: 2, fatal: false, cause: "connection refused".to_owned() }),
+            problem: Some(v1::TaskProblem {
+                task: 2,
+                fatal: false,
+                cause: "connection refused".to_owned(),
+                ..Default::default()
+            }),
         };
         View {
             checkpoints: vec![CheckpointReport { slot: slot("w", 0), topology: "words".to_owned(), stats }],

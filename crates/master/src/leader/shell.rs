@@ -11,6 +11,7 @@ use squall_control::detector::Prober;
 use squall_control::leader::planning::{PlanOutcome, PlanRequest, PlannerStatus};
 use squall_control::leader::{Action, Context, Event, Leader, Probe, Settings, TICK};
 use squall_proto::v1;
+use squall_proto::v1::master_message::Kind as Down;
 use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::codes;
 use tokio::sync::{mpsc, watch};
@@ -198,8 +199,10 @@ impl Shell {
                 self.applied.reported(Instant::now(), &worker, applied);
                 self.issues.insert(worker.clone(), issues);
                 if self.daemons.get(&worker) != Some(&daemon) {
-                    self.events
-                        .extend(daemon.usage.as_ref().map(|it| Event::Usage(worker.clone(), link::slot_usage(it))));
+                    if let Some(usage) = &daemon.usage {
+                        self.events.push(Event::Usage(worker.clone(), link::slot_usage(usage)));
+                        self.events.push(Event::Writable(worker.clone(), usage.write_error.is_empty()));
+                    }
                     self.daemons.insert(worker.clone(), daemon);
                 }
                 self.events.push(Event::Heartbeat { worker, slots, witnessed, leaving });
@@ -225,8 +228,11 @@ impl Shell {
             }
             Action::Probe(probe) => match probe.by.clone() {
                 Prober::Leader => _ = self.tasks.spawn(run_probe(core, probe)),
-                Prober::Worker(worker) => self.streams.send_probe(&worker, link::probe(probe)),
+                Prober::Worker(worker) => self.streams.send_probe(&worker, Down::Probe(link::probe(probe))),
             },
+            Action::ProbeServer(probe) => {
+                self.streams.send_probe(&probe.by, Down::ServerProbe(link::server_probe(&probe)))
+            }
             Action::Forget(worker) => {
                 self.streams.remove(&worker);
                 self.issues.remove(&worker);

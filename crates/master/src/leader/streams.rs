@@ -95,9 +95,9 @@ impl Streams {
 
     /// Asks a worker to probe another. If the queue is full, the request is dropped, which does not count as a failed
     /// probe.
-    pub fn send_probe(&self, worker: &WorkerName, probe: v1::Probe) {
+    pub fn send_probe(&self, worker: &WorkerName, probe: Kind) {
         if let Some(stream) = self.streams.get(worker) {
-            let _ = stream.outbound.try_send(message(Kind::Probe(probe)));
+            let _ = stream.outbound.try_send(message(probe));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod compiler;
 pub(crate) mod diff;
+pub(crate) mod options;
 pub mod protocol;
 pub(crate) mod room;
 pub(crate) mod source;

@@ -165,13 +165,22 @@ pub(crate) struct ComponentProgress {
     pub since_slow_write: Option<Duration>,
     /// The last error of a failing component.
     pub last_error: String,
-    /// The fatal error that the component reports.
-    pub fatal: Option<String>,
+    /// The most severe problem that the component reports.
+    pub problem: Option<v1::TaskProblem>,
+    /// Whether a row has proved the component's options, or `None` if opening proves them.
+    pub is_proven: Option<bool>,
+    /// Whether the component's tasks are stopped in a slot, as between generations.
+    pub is_stopped: bool,
     /// The issues that the component has raised. Several slots may have one with the same code.
     pub issues: Vec<v1::ComponentIssue>,
 }
 
 impl ComponentProgress {
+    /// Returns the fatal error that the component reports.
+    pub(crate) fn fatal(&self) -> Option<&str> {
+        self.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.as_str())
+    }
+
     fn merge(&mut self, other: Self) {
         (self.tuples, self.records) = (self.tuples.plus(other.tuples), self.records.plus(other.records));
         self.skips = self.skips.plus(other.skips);
@@ -197,7 +206,9 @@ impl ComponentProgress {
         if self.last_error.is_empty() {
             self.last_error = other.last_error;
         }
-        self.fatal = self.fatal.take().or(other.fatal);
+        self.problem = self.problem.take().into_iter().chain(other.problem).min_by_key(|it| !it.fatal);
+        self.is_proven = self.is_proven.max(other.is_proven);
+        self.is_stopped |= other.is_stopped;
         self.issues.extend(other.issues);
     }
 }
@@ -316,7 +327,9 @@ impl ComponentHistory {
             pending_for: self.pending_since.map_or(Duration::ZERO, |since| now.duration_since(since)),
             since_slow_write: self.slow_write_at.map(|at| now.duration_since(at)),
             last_error: if self.tuples.total.failed > 0 { stats.last_error.clone() } else { String::new() },
-            fatal: stats.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.clone()),
+            problem: stats.problem.clone(),
+            is_proven: stats.proven,
+            is_stopped: stats.stopped,
             issues: stats.issues.clone(),
         }
     }

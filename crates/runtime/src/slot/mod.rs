@@ -411,7 +411,7 @@ impl Slot {
     }
 
     /// Describes the peers that have been unreachable for several seconds, with address and cause.
-    pub fn unreached(&self) -> Vec<String> {
+    pub fn unreached(&self) -> Vec<(SlotId, String)> {
         self.peers.as_ref().map(|peers| peers.common.unreached().describe(Instant::now())).unwrap_or_default()
     }
 

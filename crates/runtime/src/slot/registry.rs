@@ -273,6 +273,7 @@ impl Registry {
         let status = |user: &UserMetrics| ComponentStatus {
             // Read this first, so that a failed attempt never appears without its report.
             is_opening: user.is_opening(),
+            is_proven: user.is_proven(),
             report: user.report(),
             issues: user.recent_issues(),
             ..ComponentStatus::default()

@@ -37,18 +37,24 @@ pub struct Trial {
     pub version: u64,
     /// Whether checkpoints that cover rejected records must wait.
     pub holds: bool,
+    /// Whether the version's sources and sinks have yet to open. It commits no checkpoint until they have.
+    pub is_opening: bool,
 }
 
 impl Trial {
     /// Returns the value of the cell [`TRIAL_KEY`].
+    ///
+    /// A leading `+` marks a version that is opening. Releases before 0.5 read it as the sign of the number, so their
+    /// slots still hold rejected records, and their leaders still end the trial.
     pub fn encode(self) -> Vec<u8> {
-        format!("{} {}", self.version, self.holds).into_bytes()
+        let sign = if self.is_opening { "+" } else { "" };
+        format!("{sign}{} {}", self.version, self.holds).into_bytes()
     }
 
     /// Parses the value of the cell [`TRIAL_KEY`].
     pub fn decode(value: &[u8]) -> Option<Self> {
         let (version, holds) = std::str::from_utf8(value).ok()?.split_once(' ')?;
-        Some(Self { version: version.parse().ok()?, holds: holds.parse().ok()? })
+        Some(Self { version: version.parse().ok()?, holds: holds.parse().ok()?, is_opening: version.starts_with('+') })
     }
 }
 

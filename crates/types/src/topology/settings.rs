@@ -24,6 +24,10 @@ pub const EARLIER_STATE: Setting<BTreeMap<u32, String>> = Setting::new(EARLIER_S
 pub const EARLY_COMMIT: Setting<bool> = Setting::new("squall.early_commit");
 /// The guarantee of each sink of a pipeline, by the sink's name.
 pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GUARANTEES_SETTING);
+/// Whether a source accepts connections, so that its clients depend on the worker that it runs on.
+pub const LISTENS: Setting<bool> = Setting::new("squall.listens");
+/// The time within which a new version's sources and sinks must open.
+pub const OPEN_TIMEOUT: Setting<Duration> = Setting::duration("squall.open_timeout");
 /// The types and columns of a pipeline's components, in the form that the dashboard sends to browsers.
 pub const OUTLINE: Setting<serde_json::Value> = Setting::new("squall.outline");
 /// The file from which a pipeline was built.

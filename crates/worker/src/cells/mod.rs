@@ -98,6 +98,7 @@ impl Cells {
             code: codes::LEVEL_OUT_OF_REACH,
             cause: "a source is waiting, because storing its positions requires feature level 6".to_owned(),
             next_step: "upgrade all masters".to_owned(),
+            slot: None,
         })
     }
 

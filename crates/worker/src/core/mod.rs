@@ -31,7 +31,7 @@ pub use liveness::{Liveness, Neighbours, neighbours};
 pub use persisted::PersistedState;
 #[cfg(feature = "planted")]
 pub use planted::InjectedBug;
-pub use process::{Activity, Beat, Exit, HealthIssue, Identity};
+pub use process::{Activity, Beat, Exit, HealthIssue, Identity, IssueSlot};
 pub use report::{Report, State};
 
 use failures::Failures;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use squall_types::Code;
-use squall_types::cluster::{AssignmentVersion, ClusterId, Epoch, Revision, SlotIncarnation};
+use squall_types::cluster::{AssignmentVersion, ClusterId, Epoch, Revision, SlotId, SlotIncarnation, TopologyName};
 
 use super::desired::{DesiredSlot, Program};
 
@@ -54,6 +54,8 @@ pub struct Beat {
     pub transfer_progress: u64,
     /// Downstream slots that this slot cannot reach, each with its address and the error.
     pub unreachable_peers: Vec<String>,
+    /// The IDs of those slots. Programs before release 0.5 report none.
+    pub unreachable_slots: Vec<SlotId>,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
@@ -75,6 +77,25 @@ pub struct HealthIssue {
     pub cause: String,
     /// Advice for the operator.
     pub next_step: String,
+    /// The slot that has the issue, unless the worker itself has it.
+    pub slot: Option<IssueSlot>,
+}
+
+/// The slot that a [`HealthIssue`] is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssueSlot {
+    /// The slot's number.
+    pub number: u16,
+    /// The slot's topology.
+    pub topology: TopologyName,
+    /// The slots that it cannot reach.
+    pub peers: Vec<SlotId>,
+}
+
+impl IssueSlot {
+    pub(super) fn new(number: u16, topology: &TopologyName) -> Self {
+        Self { number, topology: topology.clone(), peers: Vec::new() }
+    }
 }
 
 /// The outcome of a process that has exited.

@@ -6,7 +6,7 @@ use squall_types::cluster::{AssignmentVersion, Revision, SlotIncarnation};
 use squall_types::codes;
 
 use super::desired::{DesiredSlot, Program};
-use super::process::{Activity, HealthIssue, Phase, Process, ProcessState};
+use super::process::{Activity, HealthIssue, IssueSlot, Phase, Process, ProcessState};
 use super::{Core, Slot};
 
 /// An out-of-memory kill is reported for this long, because the restarted process looks healthy until its memory has
@@ -148,8 +148,8 @@ impl Core {
         }
     }
 
-    /// Returns the worker's health issues. If an issue's cause begins with `slot NUMBER of TOPOLOGY`, the masters
-    /// attribute the issue to that topology.
+    /// Returns the worker's health issues. The cause of a slot's issue begins with `slot NUMBER of TOPOLOGY`, from which
+    /// masters before release 0.5 learn its topology.
     pub fn health_issues(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
@@ -157,11 +157,13 @@ impl Core {
             next_step: "point the worker at its own cluster's masters; if they lost data, restore them from a \
                         backup, which starts a new epoch that workers accept"
                 .to_owned(),
+            slot: None,
         });
         let packages = self.packages.failures().map(|(_, why)| HealthIssue {
             code: codes::PACKAGE_NOT_HAD,
             cause: why.to_owned(),
             next_step: "free disk space on the worker, or check that it can reach the masters".to_owned(),
+            slot: None,
         });
         refused
             .chain(packages)
@@ -186,6 +188,7 @@ impl Core {
                 code: codes::SLOT_OUT_OF_MEMORY,
                 cause: format!("slot {number} of {topology} was killed because it ran out of memory"),
                 next_step: "raise slots.memory, spread the topology over more slots, or reduce its state".to_owned(),
+                slot: Some(IssueSlot::new(*number, topology)),
             })
         })
     }
@@ -196,8 +199,9 @@ impl Core {
         for (number, slot) in &self.slots {
             let ProcessState::Alive(process) = &slot.state else { continue };
             for issue in process.beat.iter().flat_map(|beat| &beat.issues) {
-                let cause = format!("slot {number} of {}: {}", process.identity.program.topology, issue.cause);
-                issues.push(HealthIssue { cause, ..issue.clone() });
+                let topology = &process.identity.program.topology;
+                let cause = format!("slot {number} of {topology}: {}", issue.cause);
+                issues.push(HealthIssue { cause, slot: Some(IssueSlot::new(*number, topology)), ..issue.clone() });
             }
         }
         issues
@@ -226,6 +230,7 @@ impl Core {
                 next_step:
                     "check that the topology is running correctly, then `kill` the process on the worker's machine"
                         .to_owned(),
+                slot: None,
             })
         };
         self.slots.iter().filter_map(kept)
@@ -235,13 +240,15 @@ impl Core {
     fn unreachable_issues(&self) -> impl Iterator<Item = HealthIssue> {
         let cut = |(number, slot): (&u16, &Slot)| {
             let ProcessState::Alive(process) = &slot.state else { return None };
-            let unreachable_peers =
-                process.beat.as_ref().map(|beat| beat.unreachable_peers.join(", ")).filter(|it| !it.is_empty())?;
+            let beat = process.beat.as_ref().filter(|beat| !beat.unreachable_peers.is_empty())?;
+            let topology = &process.identity.program.topology;
+            let next_step = "check the network between the two workers; rows wait until the link returns or the leader moves the work";
+
             Some(HealthIssue {
                 code: codes::SLOT_UNREACHED,
-                cause: format!("slot {number} of {} cannot reach {unreachable_peers}", process.identity.program.topology),
-                next_step: "check the network between the two workers; rows wait until the link returns or the leader moves the work"
-                    .to_owned(),
+                cause: format!("slot {number} of {topology} cannot reach {}", beat.unreachable_peers.join(", ")),
+                next_step: next_step.to_owned(),
+                slot: Some(IssueSlot { peers: beat.unreachable_slots.clone(), ..IssueSlot::new(*number, topology) }),
             })
         };
         self.slots.iter().filter_map(cut)

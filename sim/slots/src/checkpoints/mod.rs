@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use squall::ProblemKind;
 use squall::store::{Cell, MemoryStore};
 use squall_types::cluster::{SlotId, WorkerName};
 use tokio::time::Instant;
@@ -106,6 +107,8 @@ struct State {
     offline: BTreeSet<WorkerName>,
     /// The workers that cannot reach the sink's server.
     cut_from_server: BTreeSet<WorkerName>,
+    /// The problem that the sink reports on those workers.
+    server_problem: ProblemKind,
     /// A copy of the masters' cell that tells a new version whether it may commit rejected records.
     trial: Option<Cell>,
     /// The rows that are still to be committed.
@@ -147,6 +150,17 @@ impl Audit {
     /// Sets the workers that cannot reach the sink's server.
     pub fn cut_from_server(&self, workers: impl IntoIterator<Item = WorkerName>) {
         self.state().cut_from_server = workers.into_iter().collect();
+    }
+
+    /// Sets the problem that the sink reports on a worker that cannot reach its server.
+    pub fn set_server_problem(&self, problem: ProblemKind) {
+        self.state().server_problem = problem;
+    }
+
+    /// Returns `true` if a worker can open a connection to the sink's server.
+    pub fn connects_to_server(&self, worker: &WorkerName) -> bool {
+        let state = self.state();
+        !state.cut_from_server.contains(worker) || !matches!(state.server_problem, ProblemKind::Unreachable(_))
     }
 
     /// Makes the leader's latest announcement of a trial readable.

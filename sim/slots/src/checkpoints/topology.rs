@@ -123,8 +123,11 @@ impl Remote {
     }
 
     fn reach_server(&self) -> Result<(), SinkError> {
-        let is_cut_off = self.audit.state().cut_from_server.contains(&self.slot.worker);
-        if is_cut_off { Err(SinkError::retry("the server does not answer")) } else { Ok(()) }
+        let state = self.audit.state();
+        if state.cut_from_server.contains(&self.slot.worker) {
+            return Err(SinkError::retry("the server takes no rows").with_kind(state.server_problem.clone()));
+        }
+        Ok(())
     }
 
     async fn pass(&self, point: Point) -> Result<(), SinkError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall_control::detector::Prober;
 use squall_control::leader::planning::PlanRequest;
-use squall_control::leader::{Event, Probe};
+use squall_control::leader::{Event, Probe, ServerProbe};
 use squall_control::plan::{Move, Reason};
 use squall_control::{Audit, Deployed, EventKind, UpgradeStep};
 use squall_proto::v1;
@@ -41,6 +41,7 @@ impl World {
             match output {
                 Output::Send(worker, desired) => self.send(now, worker, desired),
                 Output::Probe(probe) => self.probe(now, probe),
+                Output::ProbeServer(probe) => self.probe_server(now, probe),
                 Output::Plan(request) => self.plan_request = Some(request),
             }
         }
@@ -150,6 +151,14 @@ impl World {
         let delay = Duration::from_millis(if answered { 1 + self.random.below(30) } else { 400 });
         self.sent += 1;
         self.probe_results.insert((now + delay, self.sent), Event::Probed { id, answered });
+    }
+
+    fn probe_server(&mut self, now: Duration, ServerProbe { by, address, timeout }: ServerProbe) {
+        let connected = self.audit.as_ref().is_none_or(|audit| audit.connects_to_server(&by));
+        let delay = if connected { Duration::from_millis(1 + self.random.below(30)) } else { timeout };
+
+        self.sent += 1;
+        self.probe_results.insert((now + delay, self.sent), Event::ServerProbed { by, address, connected });
     }
 
     fn plan(&mut self, now: Duration, request: PlanRequest) -> Event {

@@ -41,7 +41,9 @@ impl World {
 
         match story {
             _ if elapsed.is_zero() => self.begin_story(audit, now, story),
-            Story::DeadServer if elapsed == OUTAGE => audit.cut_from_server([]),
+            Story::DeadServer | Story::SilentServer | Story::RefusingServer if elapsed == OUTAGE => {
+                audit.cut_from_server([])
+            }
             Story::SecondSickWorker if elapsed == SECOND_FAULT => {
                 let second = self.worker_of("table");
                 self.note(now, format_args!("{second} is sick too"));
@@ -58,6 +60,7 @@ impl World {
         let victim = self.worker_of("table");
         let workers: Vec<_> = self.machines.iter().map(|it| it.name.clone()).collect();
         self.note(now, format_args!("{story:?}"));
+        audit.set_server_problem(story.problem());
 
         match story {
             Story::CutFromServer | Story::SecondSickWorker => {
@@ -70,7 +73,7 @@ impl World {
                 self.update_connectivity();
                 self.set_sick(now, victim);
             }
-            Story::DeadServer => audit.cut_from_server(workers),
+            Story::DeadServer | Story::SilentServer | Story::RefusingServer => audit.cut_from_server(workers),
             Story::GoodUpdate => self.operator.upgrade(&mut self.masters, None, STANDBY),
             Story::RejectingUpdate => self.operator.upgrade(&mut self.masters, Some(Flaw::Rejects), STANDBY),
             Story::StallingUpdate => self.operator.upgrade(&mut self.masters, Some(Flaw::Stalls), STANDBY),

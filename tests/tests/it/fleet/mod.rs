@@ -4,6 +4,7 @@ mod apply;
 mod backups;
 mod compile;
 mod killed;
+mod mistakes;
 mod nodes;
 mod released;
 mod revisions;

@@ -11,12 +11,20 @@ pub struct Forwarder(Child);
 impl Forwarder {
     /// Starts the end of a server's bridge that is on `host`, or else the one next to the server.
     pub fn start(cluster: &Whole, host: Option<u8>, address: &str) -> Self {
-        let mut command = match host {
-            Some(host) => cluster.hosts().machine(host).on_network(),
-            None => Command::new("env"),
-        };
-        command.arg(program("forward")).arg(if host.is_some() { "from-tcp" } else { "to-tcp" }).arg(address);
-        command.arg(cluster.folder().join(format!("server-{address}"))).stdin(Stdio::piped());
+        match host {
+            Some(host) => Self::listening_at(cluster, host, address, address),
+            None => Self::spawn(cluster, Command::new("env"), ["to-tcp", address], address),
+        }
+    }
+
+    /// Starts the end of the bridge to `server` that is on `host`, with another address.
+    pub fn listening_at(cluster: &Whole, host: u8, address: &str, server: &str) -> Self {
+        Self::spawn(cluster, cluster.hosts().machine(host).on_network(), ["from-tcp", address], server)
+    }
+
+    fn spawn(cluster: &Whole, mut command: Command, args: [&str; 2], server: &str) -> Self {
+        command.arg(program("forward")).args(args);
+        command.arg(cluster.folder().join(format!("server-{server}"))).stdin(Stdio::piped());
         Self(command.spawn().unwrap())
     }
 

@@ -88,7 +88,61 @@ async fn work_leaves_a_worker_that_cannot_reach_the_database() {
     let (site, forwarders) = start().await;
     forwarders[2].signal(Signal::STOP);
     send_wave(&site, 1);
-    assert_avoids(&site, "worker-2", "PostgreSQL");
+
+    // The server is silent, and at a loopback address, so nothing proves that the worker was at fault.
+    assert!(site.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != "worker-2"));
+    assert!(!site.cluster.text(&["events"]).contains("quarantined"));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_worker_is_quarantined_only_while_it_fails_a_test_that_others_pass() {
+    let hosts: [&[&str]; 5] = [&["worker"], &["worker"], &["worker"], &["master"], &[]];
+    let site = Site::new(Whole::on_hosts(&hosts, &[]));
+    site.postgres.psql("CREATE TABLE totals (id bigint, note text, n bigint, PRIMARY KEY (id, note))");
+
+    // The database appears at the address of the fifth host.
+    let server = site.postgres.address();
+    let address = server.replace("127.0.0.1", &squall_tests::hosts::address(5));
+    let _inner = Forwarder::start(&site.cluster, None, &server);
+    let outer = Forwarder::listening_at(&site.cluster, 5, &address, &server);
+
+    let input = site.cluster.folder().join("in.jsonl");
+    fs::write(&input, "").unwrap();
+    let url = site.postgres.url().replace(&server, &address);
+    let text = FILE.replace("INPUT", input.to_str().unwrap()).replace("URL", &url);
+    site.submit("sales", &text.replace("parallelism = 3", "parallelism = 1\nslots = 1"), &["--wait"]);
+
+    let home = || site.cluster.slots("sales").unwrap().pop_first().unwrap().worker;
+    let mut rows = 0;
+    let mut send_row = || {
+        rows += 1;
+        writeln!(File::options().append(true).open(&input).unwrap(), r#"{{"id":{rows},"note":""}}"#).unwrap();
+        site.await_result("SELECT count(*), max(n) FROM totals", &format!("{rows}|1"));
+    };
+    send_row();
+
+    // A new forwarder ends the old connection, so that the sink has to open another.
+    let first = home();
+    site.cluster.hosts().part(&[site.cluster.host_of(&first)], &[5]);
+    drop(outer);
+    site.postgres.psql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()");
+    let _outer = Forwarder::listening_at(&site.cluster, 5, &address, &server);
+    send_row();
+    site.await_output("status", "the quarantine", |it| it.contains(&format!("cannot connect to {address}")));
+
+    site.cluster.hosts().reunite(&[site.cluster.host_of(&first)], &[5]);
+    site.await_output("status", "the end of the quarantine", |it| !it.contains("quarantined"));
+
+    let second = home();
+    let folder = &site.cluster.member(&second).data_dir;
+    let machine = site.cluster.hosts().machine(site.cluster.host_of(&second));
+    assert!(machine.inside().args(["mount", "--bind", "-o", "ro"]).args([folder, folder]).status().unwrap().success());
+    wait_for("the move", || if home() == second { Err(site.status()) } else { Ok(()) });
+    send_row();
+
+    let status = site.status();
+    assert!(status.contains("its disk fails") && status.contains("Read-only file system"), "{status}");
 }
 
 #[tokio::test]

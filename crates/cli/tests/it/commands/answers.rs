@@ -38,7 +38,7 @@ fn concern(health: v1::Health, subject: &str, code: Code, text: &str) -> v1::Con
         code: code.to_string(),
         cause,
         next_step,
-        consequence: false,
+        ..v1::Concern::default()
     }
 }
 
@@ -241,6 +241,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
     v1::Topology {
         log_level: String::new(),
         opening: Vec::new(),
+        unproven: Vec::new(),
         rebuilding: false,
         sql_revision: 0,
         summary: Some(v1::TopologySummary { submitted_at_ms: THEN, state: state.into(), ..summary(cluster_state) }),

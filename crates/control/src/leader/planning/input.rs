@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use squall_types::cluster::{Step, TopologyName, UnixMillis};
+use squall_types::topology::settings::LISTENS;
 
 use super::usage;
 use crate::leader::platforms;
@@ -19,6 +20,7 @@ pub fn input(state: &State, workers: &Workers, now: UnixMillis) -> Input {
     for (name, standby) in state.upgrades() {
         add_standby(&mut input, name, standby.other());
     }
+    add_avoided(&mut input, workers);
     platforms::tag_workers(&mut input);
     usage::add_measured(&mut input, state, workers);
     usage::mark_relocations(&mut input, state);
@@ -32,7 +34,34 @@ pub(super) fn add_standby(input: &mut Input, name: &TopologyName, version: &Depl
             topology.options.anti_affinity.insert(name.beside());
         }
     }
-    input.topologies.insert(name.beside(), planned_topology(version));
+
+    let mut planned = planned_topology(version);
+    if let Some(running) = input.topologies.get(name) {
+        inherit_listeners(&mut planned, running);
+    }
+    input.topologies.insert(name.beside(), planned);
+}
+
+/// Tells each topology the workers that it avoids. Its standby version avoids them too.
+pub(super) fn add_avoided(input: &mut Input, workers: &Workers) {
+    for (worker, view) in workers {
+        for name in view.blame.avoided_by.keys().flat_map(|name| [name.clone(), name.beside()]) {
+            if let Some(topology) = input.topologies.get_mut(&name) {
+                topology.options.avoided.insert(worker.clone());
+            }
+        }
+    }
+}
+
+/// Gives the listeners of a new version the workers of the running one's. A renamed listener gets those of the first.
+fn inherit_listeners(new: &mut plan::Topology, running: &plan::Topology) {
+    let known = &running.options.listeners;
+    for (index, workers) in new.options.listeners.iter_mut().filter(|(_, workers)| workers.is_empty()) {
+        let same = known.iter().find(|(other, _)| running.components[**other].id == new.components[*index].id);
+        if let Some((_, expected)) = same.or_else(|| known.first_key_value()) {
+            workers.clone_from(expected);
+        }
+    }
 }
 
 /// Returns the target of a topology's migration, while it is being prepared.
@@ -73,16 +102,26 @@ pub(in crate::leader) fn planned_topology(version: &Deployed) -> plan::Topology 
     let options = version.options();
     let options = plan::Options {
         max_slots: version.slot_limit().unwrap_or(0),
-        relocates: false,
         anti_affinity: options.anti_affinity.clone(),
         hard_cpu: options.hard_cpu,
         hard_memory: options.hard_memory,
+        ..plan::Options::default()
     };
     let mut planned = plan::Topology::new(version.shape().checked(), version.current().version, options);
     for (component, index) in planned.components.iter_mut().zip(version.shape().checked().topological_order()) {
         component.needs = version.needs(*index);
     }
     planned.current = version.assignment().map(|it| (**it).clone());
+
+    let checked = version.shape().checked();
+    for (place, index) in checked.topological_order().iter().enumerate() {
+        if LISTENS.get(&checked.component(*index).config) == Some(true) {
+            let slots = planned.components[place].executors.iter().map(|id| planned.current.as_ref()?.places.get(id));
+            let workers = slots.flatten().map(|slot| slot.worker.clone()).collect();
+            planned.options.listeners.insert(place, workers);
+        }
+    }
+
     if let Some(platform) = version.shape().platform() {
         planned.components.iter_mut().for_each(|component| _ = component.tags.insert(platform.tag()));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use squall_types::cluster::UnixMillis;
 
-use super::input::{add_standby, input};
+use super::input::{add_avoided, add_standby, input};
 use super::rules::{PlanError, checked_plan, fits_alone};
 use crate::leader::platforms;
 use crate::leader::workers::Workers;
@@ -35,6 +35,7 @@ pub fn place_standby(
     let candidate = state.candidate(upgrade)?.ok_or_else(|| state.unknown_topology(&upgrade.name))?;
     let mut input = input(state, workers, now);
     add_standby(&mut input, &upgrade.name, &candidate);
+    add_avoided(&mut input, workers);
     platforms::tag_workers(&mut input);
     let plan = checked_plan(&input)?;
     let (name, parent) = (upgrade.name.beside(), candidate.parent());

@@ -53,7 +53,10 @@ impl Load {
 /// Lets each topology of one slot that asks for an even spread move as a whole, if another worker would then be less
 /// loaded than its own is now.
 pub(super) fn mark_relocations(input: &mut Input, state: &State) {
-    let candidates = input.topologies.iter().filter(|(_, it)| it.evenly && it.options.max_slots == 1);
+    let candidates = input
+        .topologies
+        .iter()
+        .filter(|(_, it)| it.evenly && it.options.max_slots == 1 && it.options.listeners.is_empty());
     let gaining = candidates.filter(|(name, _)| has_better_worker(input, state, name));
     let names: Vec<_> = gaining.map(|(name, _)| name.clone()).collect();
 

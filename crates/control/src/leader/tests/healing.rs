@@ -1,5 +1,7 @@
 //! Topologies leave workers on which they are stuck, and stay where moving does not help.
 
+use squall_types::ServerAddress;
+
 use super::*;
 use crate::plan::WorkerStatus;
 
@@ -43,6 +45,11 @@ impl Cluster {
         self.count_events(|event| matches!(event, EventKind::Audited(Audit::Healing { .. })))
     }
 
+    fn blame(&self, name: &str) -> Blame {
+        let cx = Context { state: &self.history.state, now: self.now, cluster_time: self.history.now };
+        self.leader.workers(cx)[&worker(name)].blame.clone()
+    }
+
     fn quarantined(&self) -> Vec<String> {
         let cx = Context { state: &self.history.state, now: self.now, cluster_time: self.history.now };
         let workers = self.leader.workers(cx).into_iter();
@@ -79,7 +86,87 @@ fn one_topology_tries_a_server_from_another_worker_before_the_others_follow() {
 
     cluster.suffer(10, &STUCK, blocked);
     assert_eq!(cluster.load("w1"), 0);
+    assert_eq!(cluster.quarantined(), [""; 0], "the server may have recovered by itself");
+}
+
+fn unreachable() -> Fault {
+    Fault::Unreachable(ServerAddress::new("db", 5432).unwrap())
+}
+
+#[test]
+fn a_worker_is_quarantined_for_as_long_as_only_it_cannot_connect() {
+    let mut cluster = running_on(&THREE, &["w1"], 3);
+    cluster.cut_off.insert(worker("w1"));
+    let blocked = |own: &str, _: &[&str]| (own == "w1").then(unreachable);
+
+    cluster.suffer(17, &STUCK, blocked);
+    assert_eq!((cluster.load("w1"), cluster.quarantined()), (0, vec!["w1".to_owned()]));
+    cluster.suffer(700, &STUCK, blocked);
     assert_eq!(cluster.quarantined(), ["w1"]);
+
+    cluster.cut_off.clear();
+    cluster.suffer(5, &STUCK, blocked);
+    assert_eq!(cluster.quarantined(), [""; 0]);
+}
+
+#[test]
+fn a_quarantine_ends_when_no_topology_uses_the_server() {
+    let mut cluster = running_on(&THREE, &["w1"], 1);
+    cluster.cut_off.insert(worker("w1"));
+    cluster.suffer(17, &STUCK, |own, _| (own == "w1").then(unreachable));
+    assert_eq!(cluster.quarantined(), ["w1"]);
+
+    cluster.history.done(Command::Kill { name: topology("t0"), wait: Some(Duration::ZERO) });
+    cluster.suffer(3, &STUCK, |_, _| None);
+    assert_eq!(cluster.quarantined(), [""; 0]);
+}
+
+#[test]
+fn a_server_that_is_down_or_refuses_moves_nothing_even_as_it_comes_back() {
+    for fault in [unreachable(), Fault::Refused] {
+        let mut cluster = running_on(&THREE, &["w1"], 2);
+        cluster.cut_off = THREE.map(worker).into();
+        cluster.suffer(60, &STUCK, |_, _| Some(fault.clone()));
+
+        // The components take a few seconds to retry.
+        cluster.cut_off.clear();
+        cluster.suffer(8, &STUCK, |_, _| Some(fault.clone()));
+        cluster.suffer(30, &STUCK, |_, _| None);
+        assert_eq!((cluster.moves(), cluster.quarantined()), (0, Vec::new()), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_server_that_every_probe_reaches_is_tried_from_another_worker_without_a_quarantine() {
+    let mut cluster = running_on(&THREE, &["w1"], 1);
+    cluster.suffer(30, &STUCK, |own, _| (own == "w1").then(unreachable));
+
+    assert_eq!((cluster.load("w1"), cluster.quarantined()), (0, Vec::new()));
+    assert_eq!(cluster.blame("w1").avoided_by[&topology("t0")], Avoidance::Experiment);
+}
+
+#[test]
+fn a_slot_that_does_not_start_is_tried_once_on_another_worker() {
+    let mut cluster = running_on(&THREE, &["w1"], 1);
+    cluster.suffer(30, &STUCK, |own, _| (own == "w1").then_some(Fault::Start));
+    assert_eq!((cluster.load("w1"), cluster.quarantined()), (0, Vec::new()));
+    assert_eq!(cluster.blame("w1").avoided_by[&topology("t0")], Avoidance::CannotStart("stuck".to_owned()));
+
+    let mut broken = running_on(&THREE, &["w1"], 1);
+    broken.suffer(300, &STUCK, |_, _| Some(Fault::Start));
+    assert_eq!((broken.moves(), broken.blame("w1")), (1, Blame::default()));
+}
+
+#[test]
+fn a_worker_that_cannot_write_is_quarantined_until_it_can_even_if_it_is_empty() {
+    let mut cluster = running_on(&THREE, &["w2"], 1);
+    cluster.handle(vec![Event::Writable(worker("w1"), false)]);
+    cluster.suffer(1, &STUCK, |_, _| None);
+    assert_eq!(cluster.quarantined(), ["w1"]);
+
+    cluster.handle(vec![Event::Writable(worker("w1"), true)]);
+    cluster.suffer(1, &STUCK, |_, _| None);
+    assert_eq!(cluster.quarantined(), [""; 0]);
 }
 
 #[test]
@@ -103,7 +190,7 @@ fn another_kind_of_fault_right_after_a_move_is_healed_too() {
 
     cluster.suffer(20, &STUCK, |own, _| (own == second).then_some(Fault::Server));
     assert_eq!(cluster.load(&second), 0);
-    assert_eq!(cluster.quarantined(), ["w1", &second]);
+    assert_eq!(cluster.quarantined(), ["w1"]);
     assert_eq!(cluster.count_events(|event| matches!(event, EventKind::Audited(Audit::HealingFailed { .. }))), 0);
 }
 

@@ -54,6 +54,7 @@ pub(crate) fn statuses(statuses: &[(&str, WorkerStatus)]) -> Workers {
         kept: [].into(),
         leaving: false,
         usage: [].into(),
+        blame: Default::default(),
     };
     statuses.iter().map(|(name, status)| (worker(name), view(*status))).collect()
 }

@@ -3,6 +3,7 @@
 mod healing;
 pub(crate) mod history;
 mod losses;
+mod rollouts;
 mod scaling;
 mod scenarios;
 mod swaps;
@@ -11,7 +12,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use squall_types::cluster::{SlotId, WorkerIncarnation, WorkerName};
+use squall_types::cluster::{SecretName, SlotId, TopologyName, WorkerIncarnation, WorkerName};
 
 use super::planning::PlannerStatus;
 use super::*;
@@ -70,7 +71,11 @@ struct Cluster {
     orphans: BTreeSet<String>,
     /// The silent neighbours that each worker reports.
     witnessed: BTreeMap<WorkerName, Vec<Witnessed>>,
+    /// The workers that cannot connect to any server.
+    cut_off: BTreeSet<WorkerName>,
     assessment: Assessment,
+    /// The state of the components that use each secret, by topology.
+    secrets: BTreeMap<TopologyName, BTreeMap<SecretName, Opening>>,
     has_input_ended: bool,
     /// The number of executors that the keyed bolt keeps busy, if slots report metrics.
     busy: Option<f64>,
@@ -106,8 +111,12 @@ impl Cluster {
             workers: BTreeMap::new(),
             orphans: BTreeSet::new(),
             witnessed: BTreeMap::new(),
+            cut_off: BTreeSet::new(),
+            secrets: BTreeMap::new(),
             assessment: Assessment {
                 verdict: Verdict::Passed,
+                opening: Opening::Opened,
+                secrets: BTreeMap::new(),
                 may_reject_more: false,
                 may_have_uncommitted_output: false,
                 has_problem: false,
@@ -221,6 +230,10 @@ impl Cluster {
                     self.workers.contains_key(&worker(address.split(':').next()?)) || self.orphans.contains(&address);
                 return is_delivered.then_some(Event::Probed { id, answered });
             }
+            Action::ProbeServer(ServerProbe { by, address, .. }) => {
+                let connected = !self.cut_off.contains(&by);
+                return Some(Event::ServerProbed { by, address, connected });
+            }
             Action::Forget(worker) => self.forgotten.push(worker),
             Action::Record(command) => self.history.done(command),
             Action::Propose(proposal) => match &mut self.held {
@@ -237,7 +250,11 @@ impl Cluster {
             Action::Measure => return Some(Event::Measured(self.samples())),
             Action::PlannerStatus(status) => self.status = status,
             Action::Assess(names) => {
-                return Some(Event::Assessed(names.into_iter().map(|name| (name, self.assessment.clone())).collect()));
+                let assess = |name: TopologyName| {
+                    let secrets = self.secrets.get(&name).cloned().unwrap_or_default();
+                    (name, Assessment { secrets, ..self.assessment.clone() })
+                };
+                return Some(Event::Assessed(names.into_iter().map(assess).collect()));
             }
             Action::CollectResults(_) => {
                 self.collections += 1;

@@ -112,11 +112,11 @@ impl World {
         }
         let list = |key: &str| settings.get(key).copied().unwrap_or_default().split(',').filter(|it| !it.is_empty());
         let options = Options {
-            relocates: false,
             max_slots: number(&settings, "--max-slots", 0)?,
             anti_affinity: list("--apart").map(parse).collect::<Result<_, _>>()?,
             hard_cpu: list("--hard").any(|it| it == "cpu"),
             hard_memory: list("--hard").any(|it| it == "memory"),
+            ..Options::default()
         };
         self.described.insert(name.clone(), topology);
         self.describe(&name, options)

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use squall_control::leader::{DesiredSlot, DesiredState, Peer, Probe, SlotReport, SlotState, UpgradePart, UpgradeRole};
+use squall_control::leader::{
+    DesiredSlot, DesiredState, Peer, Probe, ServerProbe, SlotReport, SlotState, UpgradePart, UpgradeRole,
+};
 use squall_control::{Assignment, Capacity, Shape};
 use squall_proto::v1;
 use squall_types::cluster::{AssignmentVersion, ExecutorId, Fingerprint, Revision, SlotId, Step, TopologyVersion};
@@ -54,7 +56,7 @@ pub(super) const fn slot_state(state: SlotState) -> v1::SlotState {
 }
 
 pub(crate) fn slot(slot: &SlotId) -> v1::Slot {
-    v1::Slot { worker: slot.worker.to_string(), number: slot.number.into() }
+    slot.into()
 }
 
 /// Wraps a message to a worker.
@@ -65,6 +67,12 @@ pub(crate) fn message(kind: v1::master_message::Kind) -> v1::MasterMessage {
 pub(crate) fn probe(probe: Probe) -> v1::Probe {
     let timeout_ms = u64::try_from(probe.timeout.as_millis()).unwrap_or(u64::MAX);
     v1::Probe { id: probe.id.0, address: probe.address, timeout_ms, certificate: certificate(probe.certificate) }
+}
+
+/// Encodes a request to probe a server.
+pub(crate) fn server_probe(probe: &ServerProbe) -> v1::ServerProbe {
+    let timeout_ms = u64::try_from(probe.timeout.as_millis()).unwrap_or(u64::MAX);
+    v1::ServerProbe { address: Some((&probe.address).into()), timeout_ms }
 }
 
 /// Encodes a worker's desired state.

@@ -50,7 +50,7 @@ pub(crate) fn unplaced(topology: &Deployed, executor: ExecutorId, reason: &Unpla
         code: codes::UNPLACED.to_string(),
         cause: cause.to_owned(),
         next_step: next_step.to_owned(),
-        consequence: false,
+        ..v1::Concern::default()
     }
 }
 
@@ -209,6 +209,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         scaling: None,
         log_level: String::new(),
         opening: Vec::new(),
+        unproven: Vec::new(),
         rebuilding: false,
         sql_revision: settings::sql_revision(topology),
     }

@@ -301,7 +301,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
             code: codes::UNPLACED.to_string(),
             cause: format!("executor {component}{executor} of {name} would stay on the worker: {cause}"),
             next_step: next_step.to_owned(),
-            consequence: false,
+            ..v1::Concern::default()
         }
     };
     v1::PlanResponse {

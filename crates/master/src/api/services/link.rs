@@ -21,6 +21,7 @@ use crate::api::convert::link::{message, slot_report};
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
 use crate::core::Core;
+use crate::health::released;
 use crate::leader::clocks::MAX_SKEW;
 use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMessage};
 use crate::soft_state::DaemonReport;
@@ -223,7 +224,7 @@ impl LinkHandler {
                     // If the queue is full, the worker misses the response and times out by itself.
                     let _ = self.outbound.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
-                    let concerns = beat.concerns.into_iter().take(MAX_ISSUES).collect();
+                    let concerns = beat.concerns.into_iter().take(MAX_ISSUES).map(released::concern).collect();
                     self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
                     let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
                     self.announce_masters(&mut welcome);
@@ -239,9 +240,14 @@ impl LinkHandler {
                         leaving,
                     })
                 }
-                Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(stats))),
+                Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(released::stats(stats)))),
                 Kind::ProbeResult(result) => {
                     LeaderMessage::Event(Event::Probed { id: ProbeId(result.id), answered: result.answered })
+                }
+                Kind::ServerProbeResult(result) => {
+                    let Some(address) = result.address.as_ref().and_then(v1::ServerAddress::checked) else { continue };
+                    let by = link.worker.clone();
+                    LeaderMessage::Event(Event::ServerProbed { by, address, connected: result.connected })
                 }
                 Kind::Goodbye(_) => on_link(LinkMessage::Goodbye),
             };

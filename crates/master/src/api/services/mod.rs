@@ -29,5 +29,6 @@ mod storm_jar;
 mod tests;
 pub(crate) mod topologies;
 pub(crate) mod upgrade;
+mod waiting_secrets;
 mod watch;
 mod why;

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use squall_control::registry::{RegistryCommand, RegistryEvent, SecretKeyId};
-use squall_control::{EventKind, Outcome, Refusal, State, Supported};
+use squall_control::registry::{
+    NewSecret, RegistryCommand, RegistryEvent, RegistryRefusal, SecretKeyId, StoredSecret, UseStage,
+};
+use squall_control::{Deployed, EventKind, Outcome, Refusal, State, Supported};
 use squall_proto::internal::{self, secret_delivery_server::SecretDelivery};
 use squall_proto::v1::{self, secrets_server::Secrets};
 use squall_types::Code;
@@ -16,6 +18,7 @@ use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
 use crate::core::Core;
+use crate::health::rollouts;
 use crate::stores::secret_key;
 
 const NEEDS_TLS: Code = Code::new(6212);
@@ -58,47 +61,104 @@ fn restarted(outcome: &Outcome) -> Vec<String> {
     restarted
 }
 
-/// Names the topologies whose running processes lack a secret's new value.
+/// Names the topologies whose running processes lack a secret's new value, and that the leader does not restart.
 fn outdated(state: &State, secret: &SecretName, changed: &BTreeSet<TopologyName>, restarted: &[String]) -> Vec<String> {
     let running = changed.iter().filter_map(|name| state.topology(name)).filter(|it| it.needs_slots());
     let users = running.filter(|it| it.refers_to(secret) != Some(false)).map(|it| it.name().to_string());
 
-    let warning = |name| format!("{name} has no checkpoints, so it gets the value only with `squall restart {name}`");
+    let warning =
+        |name| format!("{name} could lose rows or state, so it gets the value only with `squall restart {name}`");
     users.filter(|name| !restarted.contains(name)).map(warning).collect()
+}
+
+/// Names the topologies that the leader will restart in turn.
+fn in_turn(state: &State, secret: &SecretName) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, used) in state.rollouts().get(secret).into_iter().flatten() {
+        if used.stage == UseStage::Waiting && state.topology(name).is_some_and(Deployed::can_restart) {
+            names.push(name.to_string());
+        }
+    }
+    names
+}
+
+/// Returns the topologies that get a secret after a request.
+fn topologies_of(
+    request: &v1::SetSecretRequest,
+    name: &SecretName,
+    old: Option<&StoredSecret>,
+) -> Answer<BTreeSet<TopologyName>> {
+    read::few("topologies", request.topologies.len())?;
+    let listed = request.topologies.iter().map(|it| read::parsed("topologies", it)).collect::<Answer<BTreeSet<_>>>()?;
+
+    match old {
+        Some(old) if request.grant => Ok(&old.topologies | &listed),
+        None if request.grant => Err(Refusal::from(RegistryRefusal::UnknownSecret(name.clone())).into()),
+        Some(old) if listed.is_empty() => Ok(old.topologies.clone()),
+        None if listed.is_empty() => Err(Fault::field("topologies", "a new secret needs --for PIPELINE")),
+        _ => Ok(listed),
+    }
+}
+
+fn check_value(request: &v1::SetSecretRequest) -> Answer<()> {
+    let value = &request.value;
+    if request.grant && (!value.is_empty() || request.erase_old) {
+        return Err(Fault::field("grant", "a grant keeps the value, so it takes neither `value` nor `erase_old`"));
+    }
+    if !request.grant && (value.is_empty() || value.len() > MAX_VALUE_BYTES || value.contains('\0')) {
+        let rule = format!("expected 1 byte to {} KiB of text without NUL characters", MAX_VALUE_BYTES >> 10);
+        return Err(Fault::field("value", rule));
+    }
+    Ok(())
 }
 
 #[tonic::async_trait]
 impl Secrets for SecretsService {
     async fn set(&self, request: Request<v1::SetSecretRequest>) -> Result<Response<v1::SetSecretResponse>, Status> {
         let context = self.private(&request)?;
-        let v1::SetSecretRequest { mutation, name, value, topologies } = request.into_inner();
-        let meta = read::meta(mutation, context)?;
-        let name: SecretName = read::parsed("name", &name)?;
-        if value.is_empty() || value.len() > MAX_VALUE_BYTES || value.contains('\0') {
-            let rule = format!("expected 1 byte to {} KiB of text without NUL characters", MAX_VALUE_BYTES >> 10);
-            return Err(Fault::field("value", rule).into());
-        }
-        read::few("topologies", topologies.len())?;
-        let listed = topologies.iter().map(|it| read::parsed("topologies", it)).collect::<Answer<BTreeSet<_>>>()?;
+        let request = request.into_inner();
+        let meta = read::meta(request.mutation.clone(), context)?;
+        let name: SecretName = read::parsed("name", &request.name)?;
+        check_value(&request)?;
 
         self.0.barrier_at(Supported::REGISTRY).await?;
-        let old = self.0.read().secrets().get(&name).cloned();
-        let topologies = Some(listed).filter(|it| !it.is_empty()).or_else(|| Some(old.as_ref()?.topologies.clone()));
-        let topologies = topologies.ok_or_else(|| Fault::field("topologies", "a new secret needs --for PIPELINE"))?;
-
-        let (key, notice) = secret_key::establish(&self.0).await?;
-        let (sealed, changed) = match old.filter(|old| key.open(name.as_str(), &old.sealed).as_ref() == Some(&value)) {
-            Some(same) => (same.sealed, &topologies - &same.topologies),
-            None => (key.seal(name.as_str(), &value, self.0.env.random.bytes()), topologies.clone()),
+        let (old, rollout, has_trials) = {
+            let state = self.0.read();
+            let rollout = state.rollouts().get(&name).cloned().unwrap_or_default();
+            (state.secrets().get(&name).cloned(), rollout, state.level() >= Supported::SECRET_TRIALS)
         };
+        let topologies = topologies_of(&request, &name, old.as_ref())?;
+        let granted = old.as_ref().map_or_else(|| topologies.clone(), |old| &topologies - &old.topologies);
 
-        // A restart in the middle of an update would undo it.
+        // The state compares encrypted values, so a value that it has keeps its bytes.
+        let (key, notice) = secret_key::establish(&self.0).await?;
+        let mut known = old.iter().map(|old| &old.sealed).chain(rollout.values().map(|used| &used.previous));
+        let same =
+            known.find(|sealed| request.grant || key.open(name.as_str(), sealed).as_ref() == Some(&request.value));
+        let sealed =
+            same.cloned().unwrap_or_else(|| key.seal(name.as_str(), &request.value, self.0.env.random.bytes()));
+
+        let is_same_value = old.is_some_and(|old| old.sealed == sealed);
+        let mut changed = if is_same_value || has_trials { granted } else { topologies.clone() };
+
+        // A restart in the middle of an update would undo it. The leader's own restarts wait for its end.
         let mut finishes = Vec::new();
         for topology in &changed {
             finishes.extend(upgrade::await_trial(&self.0, topology).await?.map(|finish| (topology, finish)));
         }
 
-        let command = RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies };
+        let command = if has_trials {
+            let erases_previous = request.erase_old;
+            RegistryCommand::RollOutSecret(NewSecret {
+                name: name.clone(),
+                key: key.id(),
+                sealed,
+                topologies,
+                erases_previous,
+            })
+        } else {
+            RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies }
+        };
         if !finishes.is_empty() {
             // Ending a standby period cannot be undone, so it is done only for a restart that will happen.
             let restarting = restarted(&dry_run::outcome(&self.0, command.clone().into())?);
@@ -108,8 +168,12 @@ impl Secrets for SecretsService {
         }
 
         let outcome = self.0.decide(meta, command.into()).await?;
-        let restarted = restarted(&outcome);
-        let mut warnings = outdated(&self.0.read(), &name, &changed, &restarted);
+        let state = self.0.read();
+        let restarted = [restarted(&outcome), in_turn(&state, &name)].concat();
+
+        let waiting = state.rollouts().get(&name).into_iter().flatten().filter(|(_, it)| it.stage == UseStage::Waiting);
+        changed.extend(waiting.map(|(topology, _)| topology.clone()));
+        let mut warnings = outdated(&state, &name, &changed, &restarted);
         warnings.extend(notice);
         Ok(Response::new(v1::SetSecretResponse { applied: Some(convert::applied(&outcome)), restarted, warnings }))
     }
@@ -118,10 +182,14 @@ impl Secrets for SecretsService {
         self.0.barrier_at(Supported::REGISTRY).await?;
 
         let state = self.0.read();
-        let secrets = state.secrets().iter().map(|(name, secret)| v1::Secret {
-            name: name.to_string(),
-            topologies: secret.topologies.iter().map(ToString::to_string).collect(),
-            changed_at_ms: secret.changed_at.get(),
+        let secrets = state.secrets().iter().map(|(name, secret)| {
+            let rollout = state.rollouts().get(name).into_iter().flatten();
+            v1::Secret {
+                name: name.to_string(),
+                topologies: secret.topologies.iter().map(ToString::to_string).collect(),
+                changed_at_ms: secret.changed_at.get(),
+                rollout: rollout.map(|(topology, used)| rollouts::describe(&state, topology, used)).collect(),
+            }
         });
         Ok(Response::new(v1::ListSecretsResponse { secrets: secrets.collect() }))
     }
@@ -153,7 +221,7 @@ impl SecretDelivery for SecretsService {
             return Err(Fault::from(Refusal::NotAssigned { worker, name }).into());
         }
         let values =
-            state.secrets_of(&name).map(|(name, it)| Some((name.to_string(), key.open(name.as_str(), &it.sealed)?)));
+            state.secret_values(&name).map(|(name, sealed)| Some((name.to_string(), key.open(name.as_str(), sealed)?)));
         let values = values.collect::<Option<_>>().ok_or_else(secret_key::missing)?;
         Ok(Response::new(internal::SecretValues { values }))
     }

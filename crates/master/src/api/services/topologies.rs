@@ -17,6 +17,7 @@ use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
 use super::{
     checkpoint_rules, dry_run, edits, logs, overrides, read, rebalance, scaling, staged_rows, state_moves, upgrade,
+    waiting_secrets,
 };
 use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
@@ -87,13 +88,23 @@ impl TopologiesService {
         } else {
             Enabling::default()
         };
-        if let Some(warning) = checkpoint_rules::one_way(&self.0.read(), name, &to) {
-            options.standby_period = std::time::Duration::ZERO;
-            warnings.push(warning);
+
+        let adopt = {
+            let state = self.0.read();
+            let old = state.topology(name).filter(|_| options.update);
+            let new = old.and_then(|_| state.candidate(&options.to(name.clone(), to.clone())).ok().flatten());
+
+            let defers = || staged_rows::one_way(old?, new.as_ref()?);
+            if let Some(warning) = checkpoint_rules::one_way(&state, name, &to).or_else(defers) {
+                options.standby_period = std::time::Duration::ZERO;
+                warnings.push(warning);
+            }
+            old.zip(new.as_ref()).and_then(|(old, new)| waiting_secrets::adopt(&state, old, Some(new)))
+        };
+        for command in mark.into_iter().chain(adopt) {
+            self.0.decide(self.0.own(), command).await?;
         }
-        if let Some(mark) = mark {
-            self.0.decide(self.0.own(), mark).await?;
-        }
+
         let outcome = match to {
             to if is_blue_green => upgrade::begin(&self.0, meta, options.to(name.clone(), to)).await?,
             Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
@@ -306,6 +317,7 @@ impl Topologies for TopologiesService {
                 beside: standby(state, &view, name, now),
                 unapplied: progress::unapplied(topology, &view),
                 opening: progress::opening(topology, &view),
+                unproven: health::opening::unproven(state, &view, topology),
                 rebuilding: topology.lifecycle() == squall_control::Lifecycle::Active
                     && progress::is_rebuilding(topology, &view),
                 log_level: state.controls(name).log_level.map(|level| level.to_string()).unwrap_or_default(),
@@ -317,14 +329,26 @@ impl Topologies for TopologiesService {
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
         let show = move || {
-            let v1::Topology { moving, beside, unapplied, scaling, opening, rebuilding, log_level, .. } = progress;
+            let v1::Topology { moving, beside, unapplied, scaling, opening, rebuilding, log_level, unproven, .. } =
+                progress;
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
             shown.summary = shown.summary.take().map(|summary| convert::with_issues(summary, &issues));
             shown.summary.iter_mut().for_each(|summary| summary.usage = usage::of_topology(&view, &topology));
             usage::add_to_slots(&view, &mut shown.slots);
             shown.concerns = causes::order(None, [shown.concerns, issues].concat());
-            v1::Topology { stale, moving, beside, unapplied, scaling, opening, rebuilding, log_level, ..shown }
+            v1::Topology {
+                stale,
+                moving,
+                beside,
+                unapplied,
+                scaling,
+                opening,
+                rebuilding,
+                log_level,
+                unproven,
+                ..shown
+            }
         };
         Ok(Response::new(self.0.env.run_blocking(show).await))
     }
@@ -418,6 +442,10 @@ impl Topologies for TopologiesService {
         }
 
         let (outcome, warnings) = if topology.has_checkpoints() || state_moves::keyed(&topology).next().is_none() {
+            let adopt = waiting_secrets::adopt(&self.0.read(), &topology, None);
+            if let Some(adopt) = adopt {
+                self.0.decide(self.0.own(), adopt).await?;
+            }
             (self.0.decide(meta, RegistryCommand::Restart(name.clone()).into()).await?, Vec::new())
         } else {
             // The state exists only in the processes, so they hand it to a copy of their version.

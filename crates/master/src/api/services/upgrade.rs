@@ -65,11 +65,15 @@ impl UpgradeOptions {
     }
 }
 
-/// Checks a submission's durations and platform, reserves tasks for autoscaling, and carries rebalances over to it.
+/// Checks a submission's durations, platform and tags, reserves tasks for autoscaling, and carries rebalances over to it.
 /// Returns warnings for the caller.
 pub(crate) fn prepare(state: &State, submit: &mut Submit, options: UpgradeOptions) -> Answer<Vec<String>> {
     super::read::durations(state, &submit.description)?;
     check_platform(state, submit)?;
+    if submit.update && state.topology(&submit.name).is_some() {
+        check_tags(state, &submit.description)?;
+    }
+
     let mut warnings = super::scaling::reserve(state, submit)?;
     if let Some(running) = state.topology(&submit.name).filter(|_| options.update && !options.reset_parallelism) {
         warnings.extend(super::overrides::carry_over(running, submit)?);
@@ -127,6 +131,27 @@ fn check_platform(state: &State, submit: &Submit) -> Answer<()> {
     let cause = format!("the program is built for {platform}, but the workers run {hosts}");
     let next_step = "build the program for the workers' platform; for a pipeline file, pass --runtime";
     Err(Fault::new(tonic::Code::FailedPrecondition, codes::WRONG_PLATFORM, cause, next_step))
+}
+
+/// Refuses a component with tags that no worker has, because waiting for room would not help.
+pub(crate) fn check_tags(state: &State, description: &str) -> Answer<()> {
+    let workers = || state.workers().values().map(|worker| &worker.registration.tags);
+    for component in super::read::topology(description)?.components {
+        let has_all = |tags: &BTreeSet<Line>| component.tags.iter().all(|tag| tags.iter().any(|it| it.as_str() == tag));
+        if state.workers().is_empty() || workers().any(has_all) {
+            continue;
+        }
+
+        let known: BTreeSet<_> = workers().flatten().map(Line::as_str).filter(|tag| host_of(tag).is_none()).collect();
+        let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
+        let wanted = Vec::from_iter(component.tags.iter().map(|tag| Line::lossy(tag).to_string())).join("` and `");
+
+        let cause =
+            format!("{} needs a worker with the tag `{wanted}`, but the workers' tags are: {known}", component.id);
+        let next_step = "correct the tag, or first start a worker that has it";
+        return Err(Fault::new(tonic::Code::FailedPrecondition, codes::UNPLACED, cause, next_step));
+    }
+    Ok(())
 }
 
 /// Places the new version and starts the upgrade.

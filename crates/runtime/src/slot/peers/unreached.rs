@@ -36,10 +36,10 @@ impl Unreached {
         self.0.remove(slot);
     }
 
-    /// Describes the peers that have been unreachable for long, each with its address and error.
-    pub fn describe(&self, now: Instant) -> Vec<String> {
-        let long = self.0.values().filter(|(since, _)| now.saturating_duration_since(*since) >= REPORT_AFTER);
-        long.map(|(_, why)| why.clone()).collect()
+    /// Returns the peers that have been unreachable for long, each with a text that has its address and error.
+    pub fn describe(&self, now: Instant) -> Vec<(SlotId, String)> {
+        let long = self.0.iter().filter(|(_, (since, _))| now.saturating_duration_since(*since) >= REPORT_AFTER);
+        long.map(|(slot, (_, why))| (slot.clone(), why.clone())).collect()
     }
 }
 
@@ -57,10 +57,10 @@ mod tests {
         let refusal = ConnectError::Refused(Refusal::NotYet { version: AssignmentVersion::new(1) });
         unreached.record_failure(began, &slot, "h:1", &refusal);
         unreached.record_failure(began + REPORT_AFTER / 2, &slot, "h:2", &timeout);
-        assert_eq!(unreached.describe(began + REPORT_AFTER / 2), [""; 0]);
-        assert_eq!(unreached.describe(began + REPORT_AFTER), [format!("{slot} at h:2 (timed out)")]);
+        assert_eq!(unreached.describe(began + REPORT_AFTER / 2), []);
+        assert_eq!(unreached.describe(began + REPORT_AFTER), [(slot.clone(), format!("{slot} at h:2 (timed out)"))]);
         unreached.forget(&slot);
         unreached.record_failure(began, &slot, "h:2", &ConnectError::Refused(Refusal::NoSuchLane));
-        assert_eq!(unreached.describe(began + REPORT_AFTER), [""; 0]);
+        assert_eq!(unreached.describe(began + REPORT_AFTER), []);
     }
 }

@@ -76,6 +76,7 @@ pub fn beat(activity: Activity) -> Beat {
         failed_generations: 0,
         issues: Vec::new(),
         unreachable_peers: Vec::new(),
+        unreachable_slots: Vec::new(),
         text: String::new(),
     }
 }
