@@ -70,8 +70,8 @@ pub(crate) trait Session: Sized + 'static {
     /// Measures the messages that wait at the broker. Called every second.
     async fn backlog(&self, task: &Task) -> Result<Backlog, Fault>;
 
-    /// Looks for a loss when the task stops, if [`backlog`](Self::backlog) is what finds losses.
-    async fn check_at_stop(&self, _: &Task) -> Result<(), Fault> {
+    /// Looks for a loss when the task stops. It gets the receipts of the messages that were not processed.
+    async fn check_at_stop(&self, _: &Task, _: &[Self::Receipt]) -> Result<(), Fault> {
         Ok(())
     }
 
@@ -370,9 +370,13 @@ impl<S: Session> Reader<S> {
         }
 
         let watch = &self.shared.ack_watch;
-        let checked =
-            if served.is_ok() { watch.answer(session.check_at_stop(&self.shared.task)).await } else { served };
-        watch.answer(session.close(&unacked.into_inner().all())).await?;
+        let unprocessed = unacked.into_inner().all();
+        let checked = if served.is_ok() {
+            watch.answer(session.check_at_stop(&self.shared.task, &unprocessed)).await
+        } else {
+            served
+        };
+        watch.answer(session.close(&unprocessed)).await?;
         checked
     }
 

@@ -72,7 +72,7 @@ impl Session for Subscriber {
         self.link.guard(async { Ok(Backlog::default()) }).await
     }
 
-    async fn check_at_stop(&self, task: &Task) -> Result<(), Fault> {
+    async fn check_at_stop(&self, task: &Task, _: &[Self::Receipt]) -> Result<(), Fault> {
         self.backlog(task).await.map(drop)
     }
 
