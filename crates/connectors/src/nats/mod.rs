@@ -1,12 +1,15 @@
 //! A source and a sink for NATS, with or without JetStream.
 
+mod delivery;
 mod jetstream;
 mod link;
+mod note;
 mod owners;
 mod retention;
 mod sink;
 mod source;
 mod subscriber;
+mod unacked;
 
 use schemars::JsonSchema;
 use serde::Deserialize;

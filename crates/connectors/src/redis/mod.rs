@@ -2,6 +2,7 @@
 
 mod command;
 mod consumer;
+mod head;
 mod info;
 mod marks;
 mod owners;
