@@ -18,9 +18,11 @@ use squall_formats::write_json;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::head::Head;
 use super::info::{self, ObservedRead, unexpected};
-use super::trimming::{EntryId, Group, Loss, Progress};
-use super::{RedisSourceOptions, Start, failed, marks, owners};
+use super::marks::{self, Mark};
+use super::trimming::{EntryId, Group, Loss, Observation, Progress};
+use super::{RedisSourceOptions, Start, failed, owners};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
@@ -31,6 +33,10 @@ const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 const HEAD_START: Duration = Duration::from_millis(5);
 /// The number of entries in the first read, when their size is unknown.
 const FIRST_COUNT: usize = 1;
+/// The bytes that one check lists for the [`Head`]. That keeps the list well ahead of the reads.
+const LISTED_BYTES: usize = 8 * Chunk::BYTES;
+/// The memory that an entry of an answer takes besides its fields.
+const ENTRY_BYTES: usize = 128;
 /// The ID before all entries.
 const BEGINNING: &str = "0-0";
 
@@ -71,6 +77,9 @@ pub(super) struct Consumer {
     count: Cell<usize>,
     /// The unacknowledged entries that Redis no longer has. The task has a [mark](marks) while there are any.
     deleted: RefCell<HashSet<String>>,
+    /// The progress before a read of new entries, until its answer is checked. The task has a mark meanwhile.
+    unchecked_read: Cell<Option<Progress>>,
+    head: RefCell<Head>,
     /// The index of the task.
     task: usize,
 }
@@ -95,6 +104,17 @@ fn entries(list: Value) -> Result<Vec<Entry>, Fault> {
 fn entries_of_read(answer: Value) -> Result<Vec<Entry>, Fault> {
     let list = items(answer).pop().and_then(|stream| items(stream).pop());
     list.map_or(Ok(Vec::new()), entries)
+}
+
+/// Estimates the memory of an entry with these fields.
+fn entry_bytes(fields: Value) -> usize {
+    let mut bytes = ENTRY_BYTES;
+    for field in items(fields) {
+        if let Value::BulkString(text) = field {
+            bytes += text.len();
+        }
+    }
+    bytes
 }
 
 /// Returns the task that gets the first chance to read the entries after `delivered`.
@@ -148,7 +168,7 @@ fn count_lost(task: &Task, count: usize) -> Result<(), Fault> {
 /// Handles the result of a command that keeps a loss for the next run. Its failure must not prevent this run's report.
 fn warn_unless_kept(task: &Task, result: Result<(), Fault>) {
     if let Err(fault) = result {
-        task.logger.warn(&format!("the next run will continue after the lost entries: {}", fault.message));
+        task.logger.warn(&format!("the next run may continue after the lost entries: {}", fault.message));
     }
 }
 
@@ -228,10 +248,9 @@ impl Consumer {
                 (format!("{count} entries were trimmed from the stream `{stream}` before they were read"), count)
             }
             Loss::Deleted => (format!("entries were deleted from the stream `{stream}` before they were read"), 1),
-            Loss::Unknown => (
-                format!("an unknown number of entries were removed from the stream `{stream}` before they were read"),
-                1,
-            ),
+            Loss::Unknown => {
+                (format!("an unknown number of entries may have been removed from `{stream}` before they were read"), 1)
+            }
             Loss::Replaced => (format!("the stream `{stream}` was replaced, or has lost its end"), 0),
         };
         task.lose(&cause, count)
@@ -239,14 +258,79 @@ impl Consumer {
 
     /// Looks for a loss without moving the group. Also returns `true` if there are unread entries.
     async fn check_group(&self, task: &Task) -> Result<(Progress, bool), Fault> {
-        let observation = info::observe(&self.reading, &self.options).await?;
-        let (progress, loss) = observation.compare(self.progress(task));
+        let is_new_list = self.head.borrow().is_empty();
+        let mut observation = info::observe(&self.reading, &self.options).await?;
+        if self.list_head(&observation).await? {
+            // The list must be older than the observation, or it could lack the first entry.
+            observation = info::observe(&self.reading, &self.options).await?;
+        }
+
+        let (progress, loss) = observation.compare(self.progress(task), &self.head.borrow());
+        self.head.borrow_mut().advance(&observation);
         if let Some(loss) = loss {
+            // An older list may hold the deleted entries.
+            if !is_new_list {
+                self.head.borrow_mut().clear();
+            }
             self.report(task, loss)?;
         }
 
         self.save(task, progress);
         Ok((progress, observation.stream.continues_after(progress.delivered)))
+    }
+
+    /// Extends the [`Head`] if it needs more entries. Returns `true` if it did.
+    async fn list_head(&self, observation: &Observation) -> Result<bool, Fault> {
+        let mut count = self.count.get();
+        let mut listed = 0;
+
+        while listed < LISTED_BYTES {
+            let Some(after) = self.head.borrow().continues_at(observation) else { break };
+            let mut list = cmd("XREAD");
+            list.arg("COUNT").arg(count).arg("STREAMS").arg(&self.options.stream).arg(after.to_string());
+            let entries = entries_of_read(query(&self.reading, &list).await?)?;
+            if entries.is_empty() {
+                break;
+            }
+
+            let length = entries.len();
+            let mut bytes = 0;
+            for (id, fields) in entries {
+                self.head.borrow_mut().push(EntryId::parse(&id).ok_or_else(unexpected)?);
+                bytes += entry_bytes(fields);
+            }
+            count = next_count(count, length, bytes);
+            listed += bytes;
+        }
+        Ok(listed > 0)
+    }
+
+    /// Applies `on_loss` to the marks that an earlier session has left. `has_gap` tells that a loss ahead of the group
+    /// has been reported.
+    async fn check_marks(&self, task: &Task, has_gap: bool) -> Result<(), Fault> {
+        for (name, mark) in marks::find(&self.reading, &self.options, task).await? {
+            match mark {
+                Mark::Trimmed => {
+                    let stream = &self.options.stream;
+                    let cause =
+                        format!("entries were deleted from the stream `{stream}` before they were acknowledged");
+                    task.lose_own(&cause, 1)?;
+                }
+                Mark::Reading(_) if has_gap => {}
+                Mark::Reading(progress) => self.check_unanswered_read(task, progress).await?,
+            }
+            marks::clear(&self.reading, &self.options, &name).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies `on_loss` to the gap that a read from `progress` may have skipped.
+    async fn check_unanswered_read(&self, task: &Task, progress: Progress) -> Result<(), Fault> {
+        let observation = info::observe(&self.reading, &self.options).await?;
+        if observation.may_have_skipped(progress, &self.head.borrow()) {
+            self.report(task, Loss::Unknown)?;
+        }
+        Ok(())
     }
 
     /// Returns the command that reads this consumer's pending entries after an ID, or new entries if it is `>`.
@@ -269,13 +353,16 @@ impl Consumer {
 
     /// Reads new entries, and applies `on_loss` to those that have disappeared since the group had `progress`.
     async fn read_new(&self, task: &Task, progress: Progress) -> Result<Vec<Entry>, Fault> {
-        self.save(task, progress.during_read());
+        let mark = Mark::Reading(progress).name(self.task);
+        let set_mark = marks::command(&self.options, &mark);
+        self.unchecked_read.set(Some(progress));
         let ObservedRead { answer, before, after } =
-            info::observe_read(&self.reading, &self.options, self.read_group(">")).await?;
+            info::observe_read(&self.reading, &self.options, set_mark, self.read_group(">")).await?;
         let entries = entries_of_read(answer)?;
 
-        let (mut progress, loss) = before.compare(Some(progress));
+        let (mut progress, loss) = before.compare(Some(progress), &self.head.borrow());
         if let Some(loss) = loss {
+            self.head.borrow_mut().clear();
             if self.options.on_loss == OnLoss::Fail && !entries.is_empty() {
                 self.move_back(task, before.group).await;
             }
@@ -287,10 +374,14 @@ impl Consumer {
             progress = progress.after_read(entries.len() as u64, last, &after);
         }
         self.save(task, progress);
+
+        // The entries may be trimmed once they are acknowledged, and the mark would then show a loss.
+        marks::clear(&self.reading, &self.options, &mark).await?;
+        self.unchecked_read.set(None);
         Ok(entries)
     }
 
-    /// Moves the group back before a gap that a read has skipped, so that the next run finds the same loss.
+    /// Moves the group back before a gap that a read has skipped, so that the next run can count the loss.
     ///
     /// The entries of that read stay pending, because another task may have them by now.
     async fn move_back(&self, task: &Task, to: Group) {
@@ -326,7 +417,7 @@ impl Consumer {
         let deleted = items(answer.next().ok_or_else(unexpected)?).len();
         if deleted > 0 && self.options.on_loss == OnLoss::Fail {
             // The mark makes the next run find the same loss.
-            warn_unless_kept(task, marks::set(&self.reading, &self.options, self.task).await);
+            warn_unless_kept(task, marks::set(&self.reading, &self.options, &Mark::Trimmed.name(self.task)).await);
         }
         count_lost(task, deleted)?;
         Ok(Some(self.without_unread(task, claimed)))
@@ -426,12 +517,14 @@ impl Session for Consumer {
             claim_at: Cell::new(Instant::now()),
             count: Cell::new(FIRST_COUNT),
             deleted: RefCell::default(),
+            unchecked_read: Cell::new(None),
+            head: RefCell::default(),
             task: task.index,
         };
 
         // Pending entries can lie after a gap, so the checks come before they are read.
-        consumer.check_group(task).await?;
-        marks::check(&consumer.acking, options, task).await?;
+        let (progress, _) = consumer.check_group(task).await?;
+        consumer.check_marks(task, progress.has_gap()).await?;
         Ok(consumer)
     }
 
@@ -452,7 +545,7 @@ impl Session for Consumer {
 
     async fn ack(&self, ids: &[String]) -> Result<(), Fault> {
         if self.forget_deleted(ids) {
-            marks::clear(&self.acking, &self.options, self.task).await?;
+            marks::clear(&self.acking, &self.options, &Mark::Trimmed.name(self.task)).await?;
         }
         query(&self.acking, self.command("XACK").arg(ids)).await
     }
@@ -468,6 +561,14 @@ impl Session for Consumer {
         Ok(Backlog { unread: observation.unread(before), unacked: observation.group.pending })
     }
 
+    /// Checks a read that the stop has interrupted. The next run could not tell later trims from a loss.
+    async fn check_at_stop(&self, task: &Task, _: &[String]) -> Result<(), Fault> {
+        let Some(progress) = self.unchecked_read.get() else { return Ok(()) };
+
+        self.check_unanswered_read(task, progress).await?;
+        marks::clear(&self.reading, &self.options, &Mark::Reading(progress).name(self.task)).await
+    }
+
     fn lease(&self) -> Option<Duration> {
         Some(self.claim_after())
     }
@@ -480,7 +581,7 @@ impl Session for Consumer {
         let deleted = Vec::from_iter(ids.iter().filter(|id| !renewed.contains(*id)).cloned());
         if !deleted.is_empty() {
             self.deleted.borrow_mut().extend(deleted);
-            marks::set(&self.acking, &self.options, self.task).await?;
+            marks::set(&self.acking, &self.options, &Mark::Trimmed.name(self.task)).await?;
         }
         Ok(())
     }

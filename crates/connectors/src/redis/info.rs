@@ -119,14 +119,15 @@ pub(super) struct ObservedRead {
     pub after: Observation,
 }
 
-/// Runs a read that does not block.
+/// Sets a [mark](super::marks), and runs a read that does not block.
 pub(super) async fn observe_read(
     connection: &MultiplexedConnection,
     options: &RedisSourceOptions,
+    mark: Cmd,
     read: Cmd,
 ) -> Result<ObservedRead, Fault> {
-    let commands = [xinfo("GROUPS", options), read, xinfo("GROUPS", options), xinfo("STREAM", options)];
-    let [before, answer, after, stream] = send(connection, commands).await?.ok_or_else(missing)?;
+    let commands = [mark, xinfo("GROUPS", options), read, xinfo("GROUPS", options), xinfo("STREAM", options)];
+    let [_, before, answer, after, stream] = send(connection, commands).await?.ok_or_else(missing)?;
 
     let stream = parse_stream(stream)?;
     let before = Observation { group: parse_group(before, options)?.ok_or_else(missing)?, stream };

@@ -1,59 +1,85 @@
-//! Records in the group that a task is responsible for entries that Redis no longer has.
+//! Records in the group what a later run needs to find a loss, if the task dies.
 //!
-//! A renewal or a claim removes deleted entries from the pending list, so a later run would not miss them. The mark of
-//! a task is a consumer that reads nothing. Its name is `squall-TASK-trimmed`, on which all releases must agree.
+//! A mark is a consumer that reads nothing. All releases must agree on the names:
+//!
+//! - `squall-TASK-trimmed`: the task is responsible for entries that Redis no longer has. A renewal or a claim removes
+//!   deleted entries from the pending list, so a later run would not miss them.
+//! - `squall-TASK-reading-PROGRESS`: the task has sent a read from this [`Progress`], and has not checked the answer. A
+//!   read moves the group past a gap, and leaves no trace of it.
 
 use redis::aio::MultiplexedConnection;
-use redis::cmd;
+use redis::{Cmd, cmd};
 
+use super::trimming::Progress;
 use super::{RedisSourceOptions, failed, info};
 use crate::broker::Task;
 use crate::outage::Fault;
 
-fn name(task: usize) -> String {
-    format!("squall-{task}-trimmed")
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mark {
+    Trimmed,
+    Reading(Progress),
+}
+
+impl Mark {
+    pub(super) fn name(self, task: usize) -> String {
+        match self {
+            Self::Trimmed => format!("squall-{task}-trimmed"),
+            Self::Reading(progress) => format!("squall-{task}-reading-{}", serde_json::json!(progress)),
+        }
+    }
+
+    /// Returns the task and the mark that a consumer's name stands for.
+    fn parse(name: &str) -> Option<(usize, Self)> {
+        let (task, kind) = name.strip_prefix("squall-")?.split_once('-')?;
+        let mark = match kind {
+            "trimmed" => Self::Trimmed,
+            _ => Self::Reading(serde_json::from_str(kind.strip_prefix("reading-")?).ok()?),
+        };
+        Some((task.parse().ok()?, mark))
+    }
+}
+
+/// Returns the command that sets a mark.
+pub(super) fn command(options: &RedisSourceOptions, name: &str) -> Cmd {
+    // Reading a consumer's pending entries creates it. Unlike `XGROUP CREATECONSUMER`, that works on a server that is
+    // out of memory. `NOACK` makes the server persist and replicate the new consumer.
+    let mut read = cmd("XREADGROUP");
+    read.arg("GROUP").arg(&options.group).arg(name).arg("NOACK").arg("STREAMS").arg(&options.stream).arg(0);
+    read
 }
 
 pub(super) async fn set(
     connection: &MultiplexedConnection,
     options: &RedisSourceOptions,
-    task: usize,
+    name: &str,
 ) -> Result<(), Fault> {
-    // Reading a consumer's pending entries creates it. Unlike `XGROUP CREATECONSUMER`, that works on a server that is
-    // out of memory. `NOACK` makes the server persist and replicate the new consumer.
-    let mut read = cmd("XREADGROUP");
-    read.arg("GROUP").arg(&options.group).arg(name(task)).arg("NOACK").arg("STREAMS").arg(&options.stream).arg(0);
-    read.exec_async(&mut connection.clone()).await.map_err(failed)
+    command(options, name).exec_async(&mut connection.clone()).await.map_err(failed)
 }
 
 pub(super) async fn clear(
     connection: &MultiplexedConnection,
     options: &RedisSourceOptions,
-    task: usize,
+    name: &str,
 ) -> Result<(), Fault> {
     let mut delete = cmd("XGROUP");
-    delete.arg("DELCONSUMER").arg(&options.stream).arg(&options.group).arg(name(task));
+    delete.arg("DELCONSUMER").arg(&options.stream).arg(&options.group).arg(name);
     delete.exec_async(&mut connection.clone()).await.map_err(failed)
 }
 
-/// Applies `on_loss` to the mark of the task, and to its share of the marks of tasks that no longer exist.
-pub(super) async fn check(
+/// Returns the marks of the task with their names, and its share of the marks of tasks that no longer exist.
+pub(super) async fn find(
     connection: &MultiplexedConnection,
     options: &RedisSourceOptions,
     task: &Task,
-) -> Result<(), Fault> {
-    let owner_of = |name: &str| name.strip_prefix("squall-")?.strip_suffix("-trimmed")?.parse::<usize>().ok();
-
-    for consumer in info::consumers(connection, options).await.map_err(failed)? {
-        let Some(owner) = owner_of(&consumer) else { continue };
-        if owner % task.tasks == task.index {
-            let stream = &options.stream;
-            task.lose_own(
-                &format!("entries were deleted from the stream `{stream}` before they were acknowledged"),
-                1,
-            )?;
-            clear(connection, options, owner).await?;
+) -> Result<Vec<(String, Mark)>, Fault> {
+    let mut marks = Vec::new();
+    for name in info::consumers(connection, options).await.map_err(failed)? {
+        if let Some((owner, mark)) = Mark::parse(&name)
+            && owner % task.tasks == task.index
+        {
+            marks.push((name, mark));
         }
     }
-    Ok(())
+    Ok(marks)
 }

@@ -9,6 +9,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::head::Head;
+
 /// The ID of an entry: milliseconds and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct EntryId(u64, u64);
@@ -104,7 +106,7 @@ struct Removals {
     deleted: EntryId,
 }
 
-/// The progress of a group at an observation. Positions store this type.
+/// The progress of a group at an observation. Positions and marks store this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     added: u64,
@@ -118,15 +120,12 @@ pub(super) struct Progress {
     /// Whether `passed` includes a loss that lies after `delivered`.
     #[serde(default)]
     has_gap: bool,
-    /// Whether a read was sent from here, and has not been answered.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_reading: bool,
 }
 
 impl Progress {
-    /// Returns the progress while a read is on its way.
-    pub(super) fn during_read(self) -> Self {
-        Self { is_reading: true, ..self }
+    /// Returns `true` if a loss has been found that the group has not passed.
+    pub(super) fn has_gap(self) -> bool {
+        self.has_gap
     }
 
     /// Returns the progress after a read of `count` entries that ends with `last`.
@@ -155,18 +154,14 @@ pub(super) enum Loss {
 
 impl Observation {
     /// Returns the progress of the group, and any loss since it had the progress `before`.
-    pub(super) fn compare(&self, before: Option<Progress>) -> (Progress, Option<Loss>) {
+    pub(super) fn compare(&self, before: Option<Progress>, head: &Head) -> (Progress, Option<Loss>) {
         let Self { group, stream } = self;
         let is_replaced = before.is_some_and(|before| self.is_replacement(before));
 
         // An earlier count says nothing about another stream, or about a group that was moved back.
         let before = before.filter(|before| !is_replaced && before.delivered <= group.delivered);
         let mut passed = self.passed(before);
-        let loss = if is_replaced {
-            Some(Loss::Replaced)
-        } else {
-            self.loss_ahead(before, passed).or_else(|| self.loss_in_unanswered_read(before?))
-        };
+        let loss = if is_replaced { Some(Loss::Replaced) } else { self.loss_ahead(before, passed, head) };
         if loss == Some(Loss::Deleted) {
             passed = passed.map(|passed| passed + 1);
         }
@@ -179,7 +174,6 @@ impl Observation {
             passed: stream.passed_at(group.delivered).or(passed),
             removals: Some(stream.removals()),
             has_gap: had_gap || loss.is_some(),
-            is_reading: false,
         };
         (progress, loss)
     }
@@ -189,8 +183,24 @@ impl Observation {
         if !self.stream.continues_after(self.group.delivered) {
             return 0;
         }
-        let passed = self.compare(before).0.passed.unwrap_or_default();
+        let passed = self.compare(before, &Head::default()).0.passed.unwrap_or_default();
         self.stream.added.saturating_sub(passed).min(self.stream.length).max(1)
+    }
+
+    /// Returns `true` if the group has yet to pass an entry that `XDEL` has removed.
+    pub(super) fn has_deletion_ahead(&self) -> bool {
+        self.stream.deleted > self.group.delivered
+    }
+
+    /// Returns `true` if a read that was sent at the progress `before` may have skipped a gap.
+    pub(super) fn may_have_skipped(&self, before: Progress, head: &Head) -> bool {
+        // The group has been moved back since.
+        if self.group.delivered < before.delivered {
+            return false;
+        }
+
+        let unmoved = Self { group: Group { delivered: before.delivered, ..self.group }, ..*self };
+        unmoved.loss_ahead(Some(before), before.passed, head).is_some()
     }
 
     fn is_replacement(&self, before: Progress) -> bool {
@@ -222,10 +232,15 @@ impl Observation {
     }
 
     /// Returns the loss that the group's next reads would skip.
-    fn loss_ahead(&self, before: Option<Progress>, passed: Option<u64>) -> Option<Loss> {
+    fn loss_ahead(&self, before: Option<Progress>, passed: Option<u64>, head: &Head) -> Option<Loss> {
         let Self { group, stream } = self;
         let now = stream.removals();
         if now.count == 0 || group.delivered >= stream.generated {
+            return None;
+        }
+
+        let then = before.and_then(|before| before.removals);
+        if then.is_some_and(|then| self.has_only_trimmed_read_entries(then, head)) {
             return None;
         }
 
@@ -234,26 +249,26 @@ impl Observation {
             return (now.count > passed).then(|| Loss::Trimmed(now.count - passed));
         }
 
-        if now.deleted <= group.delivered {
+        if !self.has_deletion_ahead() {
             return None;
         }
-        match before.and_then(|before| before.removals) {
+        match then {
             Some(then) if now.deleted > then.deleted => Some(Loss::Deleted),
             // A deletion below the highest one shows only in the length.
-            Some(then) => (now.count > then.count && now.first == then.first).then_some(Loss::Unknown),
+            Some(then) => (now.count > then.count).then_some(Loss::Unknown),
             // A read before a deleted entry makes Redis drop its count. So a count shows that the deletion came after
             // the group's last read. Any other deletion may be older than the group.
             None => group.read.map(|_| Loss::Deleted),
         }
     }
 
-    /// Returns the loss that a read may have skipped, if its answer never arrived.
-    fn loss_in_unanswered_read(&self, before: Progress) -> Option<Loss> {
-        if !before.is_reading {
-            return None;
-        }
-        let unmoved = Self { group: Group { delivered: before.delivered, ..self.group }, ..*self };
-        unmoved.loss_ahead(Some(before), before.passed).map(|_| Loss::Unknown)
+    /// Returns `true` if `head` shows that the stream has removed nothing since `then` but delivered entries at its start.
+    fn has_only_trimmed_read_entries(&self, then: Removals, head: &Head) -> bool {
+        let now = self.stream.removals();
+        let Some((start, end)) = then.first.zip(now.first) else { return false };
+
+        let trimmed = head.count_delivered(start, end, self.group.delivered);
+        trimmed.is_some_and(|trimmed| then.count + trimmed == now.count)
     }
 }
 
@@ -279,13 +294,32 @@ mod tests {
         observation
     }
 
+    /// Lists the entries as a task does. At most one may have been deleted.
+    fn head_of(observation: &Observation) -> Head {
+        let mut head = Head::default();
+        let mut id = observation.stream.entries.unwrap_or_default().0;
+        while head.continues_at(observation).is_some() {
+            if id != observation.stream.deleted {
+                head.push(id);
+            }
+            id.0 += 1;
+        }
+        head
+    }
+
+    /// Compares without a list of entries.
+    fn compare(observation: Observation, before: Option<Progress>) -> (Progress, Option<Loss>) {
+        observation.compare(before, &Head::default())
+    }
+
     /// Asserts the losses that each series of observations reveals.
     fn check(cases: &[(&str, &[Observation], &[Loss])]) {
         for (name, observations, expected) in cases {
+            let head = head_of(&observations[0]);
             let mut before = None;
             let mut losses = Vec::new();
             for observation in *observations {
-                let (progress, loss) = observation.compare(before);
+                let (progress, loss) = observation.compare(before, &head);
                 before = Some(progress);
                 losses.extend(loss);
             }
@@ -339,8 +373,18 @@ mod tests {
             ("without a position", &[ahead], &[Deleted]),
             ("older than the group", &[old, without(&[300], at(50, 600, 100, None))], &[]),
             ("below an older one", &[old, without(&[200, 300], uncounted)], &[Unknown]),
+            ("below an older one, with a trim", &[old, without(&[200, 300], at(50, 600, 100, None))], &[Unknown]),
+            ("an older one, and a trim up to the group", &[old, without(&[300], at(150, 600, 150, None))], &[]),
+            ("an older one, and a trim past the group", &[old, without(&[300], at(151, 600, 150, None))], &[Unknown]),
             ("then a trim up to the group", &[counted, ahead, without(&[300], at(100, 600, 100, 100))], &[Deleted]),
         ]);
+    }
+
+    #[test]
+    fn a_trim_of_unlisted_entries_may_hide_a_deletion() {
+        let (progress, _) = compare(without(&[300], at(0, 600, 100, None)), None);
+
+        assert_eq!(compare(without(&[300], at(50, 600, 100, None)), Some(progress)).1, Some(Unknown));
     }
 
     #[test]
@@ -357,19 +401,19 @@ mod tests {
 
     #[test]
     fn a_task_counts_its_own_reads() {
-        let (start, _) = at(0, 600, 0, None).compare(None);
+        let (start, _) = compare(at(0, 600, 0, None), None);
         let progress = start.after_read(100, EntryId(100, 0), &at(0, 600, 100, None));
 
-        assert_eq!(at(100, 600, 100, None).compare(Some(progress)).1, None);
-        assert_eq!(at(101, 600, 100, None).compare(Some(progress)).1, Some(Trimmed(1)));
+        assert_eq!(compare(at(100, 600, 100, None), Some(progress)).1, None);
+        assert_eq!(compare(at(101, 600, 100, None), Some(progress)).1, Some(Trimmed(1)));
     }
 
     #[test]
     fn a_read_without_an_answer_may_have_skipped_a_gap() {
-        let (progress, _) = at(0, 600, 100, 100).compare(None);
+        let (progress, _) = compare(at(0, 600, 100, 100), None);
 
-        assert_eq!(at(500, 600, 550, 150).compare(Some(progress.during_read())).1, Some(Unknown));
-        assert_eq!(at(100, 600, 150, 150).compare(Some(progress.during_read())).1, None);
+        assert!(at(500, 600, 550, 150).may_have_skipped(progress, &Head::default()));
+        assert!(!at(100, 600, 150, 150).may_have_skipped(progress, &Head::default()));
     }
 
     #[test]
@@ -381,6 +425,6 @@ mod tests {
     fn the_progress_of_an_earlier_release_is_read() {
         let progress = serde_json::from_str(r#"{"added":100,"delivered":[100,0],"read":null,"passed":100}"#).unwrap();
 
-        assert_eq!(at(500, 600, 100, None).compare(Some(progress)).1, Some(Trimmed(400)));
+        assert_eq!(compare(at(500, 600, 100, None), Some(progress)).1, Some(Trimmed(400)));
     }
 }

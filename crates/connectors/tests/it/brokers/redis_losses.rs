@@ -1,6 +1,11 @@
 //! Entries that disappear from a Redis stream, against a real server.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
 
 use serde_json::{Value, json};
 use squall_test_servers::{Broker, SchemaRegistry};
@@ -16,7 +21,9 @@ fn every_loss_is_reported() {
     run_cases!(&Broker::redis();
         a_trim_while_catching_up_from_a_time,
         a_trim_between_the_check_and_the_read,
+        a_kill_after_a_read_that_skips_a_gap,
         a_deleted_unread_entry,
+        a_deletion_below_an_older_one_during_a_trim,
         a_deleted_stream,
         entries_that_are_trimmed_while_they_are_processed,
         a_claim_of_deleted_entries_fails_every_run,
@@ -28,7 +35,76 @@ fn no_loss_is_reported_without_one() {
     run_cases!(&Broker::redis();
         tasks_that_keep_up_with_a_capped_stream,
         entries_that_were_removed_before_the_group_existed,
+        a_kill_after_a_read_that_skips_nothing,
+        a_trim_while_an_older_deletion_lies_ahead,
     );
+}
+
+/// Runs commands between a source's check and its next read of new entries.
+struct Trap {
+    commands: String,
+    /// Whether the source never gets the answer to that read.
+    drops_answer: bool,
+}
+
+/// Forwards connections to a server.
+struct Relay {
+    address: String,
+    trap: Arc<Mutex<Option<Trap>>>,
+}
+
+impl Relay {
+    fn start(broker: &Broker) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let relay = Self { address: listener.local_addr().unwrap().to_string(), trap: Arc::default() };
+
+        let server = broker.address();
+        let trap = relay.trap.clone();
+        thread::spawn(move || {
+            for client in listener.incoming() {
+                Self::forward(client.unwrap(), server.clone(), trap.clone());
+            }
+        });
+        relay
+    }
+
+    fn set_trap(&self, commands: &str, drops_answer: bool) {
+        *self.trap.lock().unwrap() = Some(Trap { commands: commands.to_owned(), drops_answer });
+    }
+
+    fn forward(client: TcpStream, address: String, trap: Arc<Mutex<Option<Trap>>>) {
+        let server = TcpStream::connect(&address).unwrap();
+        let answers = (server.try_clone().unwrap(), client.try_clone().unwrap());
+        let is_muted = Arc::new(AtomicBool::new(false));
+        let mute = is_muted.clone();
+
+        thread::spawn(move || copy(answers.0, answers.1, |_| !is_muted.load(Ordering::SeqCst)));
+        thread::spawn(move || {
+            copy(client, server, |request| {
+                let reads_new_entries = request.windows(5).any(|bytes| bytes == b"\r\n>\r\n");
+                if let Some(trap) = trap.lock().unwrap().take_if(|_| reads_new_entries) {
+                    let mut other = TcpStream::connect(&address).unwrap();
+                    other.write_all(format!("{}\nPING\n", trap.commands).as_bytes()).unwrap();
+                    assert!(BufReader::new(other).lines().any(|line| line.unwrap() == "+PONG"));
+                    mute.store(trap.drops_answer, Ordering::SeqCst);
+                }
+                true
+            });
+        });
+    }
+}
+
+/// Copies the bytes that `passes` accepts, until either side closes.
+fn copy(mut from: TcpStream, mut to: TcpStream, passes: impl Fn(&[u8]) -> bool) {
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(count @ 1..) = from.read(&mut buffer) {
+        if passes(&buffer[..count]) && to.write_all(&buffer[..count]).is_err() {
+            break;
+        }
+    }
+
+    // The other side may have closed already.
+    let _ = to.shutdown(Shutdown::Both);
 }
 
 /// Returns a job that fails at a loss.
@@ -116,6 +192,76 @@ fn a_trim_between_the_check_and_the_read(broker: &Broker) {
     // The failed run had already read these entries, which must not arrive twice.
     let after_gap = Vec::from_iter(ids(&job.rows()).into_iter().filter(|id| *id > 0));
     assert_eq!(after_gap, Vec::from_iter(91..101));
+}
+
+/// Reads 10 entries of 20, keeps the last `kept`, and kills the job before it has the answer to its next read.
+fn kill_during_a_read(broker: &Broker, stream: &str, kept: usize) -> Job {
+    let relay = Relay::start(broker);
+    let pending = || cli(broker, &format!("XPENDING {stream} g"));
+    let mut job = strict(broker, stream, json!({ "server": relay.address }));
+    add(broker, stream, 0..10, &[]);
+    job.start();
+    wait_for_ids(&job, 0..10);
+    job.wait_until("the acknowledgements", |_| pending().starts_with('0'));
+
+    relay.set_trap(&format!("XTRIM {stream} MAXLEN {kept}"), true);
+    add(broker, stream, 10..20, &[]);
+    job.wait_until("the read", |_| !pending().starts_with('0'));
+    job.start();
+    job
+}
+
+fn a_kill_after_a_read_that_skips_a_gap(broker: &Broker) {
+    let mut job = kill_during_a_read(broker, "skipped", 5);
+    fail_twice_then_skip(&mut job, "an unknown number of entries");
+    wait_for_id(&job, 19);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(1), "{}", job.log());
+
+    job.spec.source["on_loss"] = "fail".into();
+    add(broker, "skipped", 20..21, &[]);
+    job.start();
+    wait_for_id(&job, 20);
+    job.stop();
+}
+
+fn a_kill_after_a_read_that_skips_nothing(broker: &Broker) {
+    let mut job = kill_during_a_read(broker, "unskipped", 10);
+    wait_for_ids(&job, 0..20);
+    job.stop();
+
+    let consumers = cli(broker, "XINFO CONSUMERS unskipped g");
+    assert!(!consumers.contains("reading"), "{consumers}");
+}
+
+/// Starts a job at the entry 5 of a stream that lacks the entry 15. `commands` run before its first read.
+fn read_towards_a_deletion(broker: &Broker, stream: &str, tasks: u32, commands: &str) -> Job {
+    let relay = Relay::start(broker);
+    relay.set_trap(commands, false);
+    add(broker, stream, 0..20, &[&format!("XDEL {stream} {}", entry(15))]);
+
+    let mut job = strict(broker, stream, json!({ "server": relay.address, "start_at": "1970-01-01T00:00:06Z" }));
+    job.spec.tasks = Some(tasks);
+    job.start();
+    job
+}
+
+fn a_deletion_below_an_older_one_during_a_trim(broker: &Broker) {
+    let commands = format!("XTRIM below MINID {}\nXDEL below {}", entry(3), entry(10));
+    let mut job = read_towards_a_deletion(broker, "below", 1, &commands);
+
+    fail_twice_then_skip(&mut job, "an unknown number of entries");
+    wait_for_id(&job, 19);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(1), "{}", job.log());
+}
+
+fn a_trim_while_an_older_deletion_lies_ahead(broker: &Broker) {
+    let mut job = read_towards_a_deletion(broker, "ahead", 2, &format!("XTRIM ahead MINID {}", entry(3)));
+
+    job.wait_until("all rows", |job| job.rows().len() == 14);
+    job.stop();
+    assert_eq!(cli(broker, "XLEN ahead"), "16");
 }
 
 fn a_deleted_unread_entry(broker: &Broker) {
