@@ -9,10 +9,8 @@ use glob::{MatchOptions, Pattern};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::lane::Listed;
-
-pub(super) fn is_pattern(path: &str) -> bool {
-    path.contains(['*', '?', '['])
-}
+pub(super) use super::walk::is_pattern;
+use super::walk::{Walk, is_absent};
 
 /// Returns the matching files in name order. Wildcards do not match names that start with a dot or an underscore,
 /// because those hold unfinished output and metadata, such as `_SUCCESS`.
@@ -27,19 +25,13 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(format!("cannot read {path}: {error}")),
     };
-    // `require_literal_leading_dot` makes the iterator panic on names that are not UTF-8, so it is applied afterwards.
-    let visible = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
     let invalid = |error| format!("{path} does not exist and is not a valid pattern: {error}");
-    let matcher = Pattern::new(&normalize(&pattern)).map_err(invalid)?;
-    let masked = Pattern::new(&underscores_as_dots(&normalize(&pattern))).map_err(invalid)?;
+    let walk = Walk::new(&pattern).map_err(invalid)?;
+
     let mut files = Vec::new();
-    for found in glob::glob(&pattern).map_err(invalid)? {
-        let found = found.map_err(|error| format!("cannot list {}: {}", error.path().display(), error.error()))?;
-        let name = found.to_string_lossy();
-        let is_hidden = matcher.matches(&normalize(&name))
-            && !masked.matches_with(&underscores_as_dots(&normalize(&name)), visible);
-        if !is_hidden && is_file(&found)? {
-            let name = found.to_str().ok_or_else(|| format!("the file name {name:?} is not UTF-8; rename it"))?;
+    for found in walk.paths()? {
+        if is_file(&found)? {
+            let name = found.to_str().ok_or_else(|| format!("the file name {found:?} is not UTF-8; rename it"))?;
             files.push(normalize(name));
         }
     }
@@ -52,7 +44,7 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
 fn is_file(path: &Path) -> Result<bool, String> {
     match fs::metadata(path) {
         Ok(found) => Ok(found.is_file()),
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(false),
+        Err(error) if is_absent(&error) => Ok(false),
         Err(error) => {
             Err(format!("cannot read {}: {error}; repair it, or change `path` to leave it out", path.display()))
         }
@@ -74,12 +66,6 @@ pub(super) fn describe(id: String) -> Listed {
     let Some(file) = target.or(own) else { return Listed { id, size: 0, arrived, stamp: 0 } };
     let content = [file.ino(), file.len(), file.mtime() as u64, file.mtime_nsec() as u64];
     Listed { id, size: file.len(), arrived, stamp: xxh3_64(content.map(u64::to_le_bytes).as_flattened()) }
-}
-
-/// Replaces the underscore at the start of each component, so that the rule for leading dots applies to it.
-fn underscores_as_dots(path: &str) -> String {
-    let mask = |part: &str| part.strip_prefix('_').map_or_else(|| part.to_owned(), |rest| format!(".{rest}"));
-    path.split('/').map(mask).collect::<Vec<_>>().join("/")
 }
 
 /// Returns `true` if `path` would select the file `name` if that existed. It does no I/O.
@@ -114,6 +100,33 @@ pub(super) fn no_match(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wildcards_find_visible_files_at_any_depth() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().to_str().unwrap();
+        for name in ["a.csv", "_b.csv", "x/c.csv", "x/y/d.csv", "x/y/e.json", "x/_z/f.csv", ".w/g.csv", "v[1]/h"] {
+            let path = folder.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+
+        for (pattern, expected) in [
+            ("**/*.csv", &["a.csv", "x/c.csv", "x/y/d.csv"][..]),
+            ("*/*.csv", &["x/c.csv"]),
+            ("*/y/d.csv", &["x/y/d.csv"]),
+            ("_*.csv", &["_b.csv"]),
+            ("**/_z/*", &["x/_z/f.csv"]),
+            ("x//./**/**/?.json", &["x/y/e.json"]),
+            ("v[1]/", &["v[1]/h"]),
+            ("missing/*", &[]),
+            ("x/*/", &[]),
+            ("x/**", &[]),
+        ] {
+            let expected = Vec::from_iter(expected.iter().map(|name| format!("{root}/{name}")));
+            assert_eq!(list(&format!("{root}/{pattern}")).unwrap(), expected, "{pattern}");
+        }
+    }
 
     #[test]
     fn a_path_selects_names_that_no_longer_exist() {

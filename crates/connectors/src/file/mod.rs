@@ -26,6 +26,8 @@ mod sink;
 mod source;
 pub(crate) mod staging;
 mod tail;
+mod wait;
+mod walk;
 
 pub use sample::{PARTIAL_NOTE, Surveyed, sample, sample_fields, survey};
 pub use sink::{FileSinkOptions, IfExists};

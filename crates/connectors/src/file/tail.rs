@@ -8,12 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use squall::Logger;
+use squall::{Clock, Logger, Timestamp};
 use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
 
 use super::identity::{Inode, Locator, Position, inode};
+use super::listing;
 use super::losses::{FileLosses, Loss};
 use super::rotation::{Backlog, Waiting};
+use super::wait::{Unfinished, Wait};
 
 /// The time for which a renamed or deleted file is still watched, if no new file with data replaces it.
 const LINGER: Duration = Duration::from_secs(30);
@@ -73,6 +75,33 @@ pub(super) struct Tail {
     last_record: Instant,
     /// The state of the path before the last read, if that read found nothing.
     idle_at: Option<Stamp>,
+    /// The wait for the rest of a header or a record. It continues while the file is closed.
+    wait: Option<Wait>,
+    /// The length of the file when its reader was created.
+    opened_length: u64,
+    /// Whether the content of the file has been reported as an error.
+    is_refused: bool,
+}
+
+/// Reads the next chunk of a file that may grow. An unfinished header or record is read as it is once `wait` is over.
+fn follow(reader: &mut Reader, wait: &mut Option<Wait>, metadata: &Metadata) -> Result<Step, ReadError> {
+    let step = reader.next(true)?;
+    if matches!(step, Step::Chunk(_)) || !reader.is_waiting() {
+        *wait = None;
+        return Ok(step);
+    }
+
+    let now = Instant::now();
+    let age = Clock::system().now().since(Timestamp::from_micros(listing::arrived(metadata)));
+    let file = Unfinished { length: metadata.len(), age, has_layout: reader.has_layout() };
+    if !wait.insert(Wait::after(*wait, file, now)).is_over(now) {
+        return Ok(step);
+    }
+
+    // After an error the wait stays over, so that the next attempt does not withdraw the report.
+    let step = reader.next(false)?;
+    *wait = None;
+    Ok(step)
 }
 
 impl Tail {
@@ -93,6 +122,9 @@ impl Tail {
             shrunk: None,
             last_record: Instant::now(),
             idle_at: None,
+            wait: None,
+            opened_length: 0,
+            is_refused: false,
         }
     }
 
@@ -105,10 +137,11 @@ impl Tail {
         self.position.inode.filter(|_| !self.released)
     }
 
-    /// Returns `false` if an idle path may still get records, because it waits for another path or for an overwrite.
+    /// Returns `false` if an idle path may still get records, because it waits for another path, for an overwrite or
+    /// for the rest of a record.
     pub fn is_settled(&self) -> bool {
         let has_looked = self.position.inode.is_some() || self.idle_at.is_some();
-        self.shrunk.is_none() && (has_looked || self.last_record.elapsed() >= LINGER)
+        self.shrunk.is_none() && self.wait.is_none() && (has_looked || self.last_record.elapsed() >= LINGER)
     }
 
     /// Closes the file. The next step opens it again at `position`.
@@ -119,6 +152,7 @@ impl Tail {
     /// Returns `true` if the file is closed and the path has not changed since it was last idle.
     pub fn is_dormant(&self) -> bool {
         self.open.is_none()
+            && !self.wait.is_some_and(|wait| wait.is_over(Instant::now()))
             && self.idle_at.is_some_and(|idle_at| idle_at == self.stamp())
             && !self.backlog.has_other_than([self.claim(), None])
     }
@@ -138,7 +172,10 @@ impl Tail {
         outcome.map_err(|error| {
             self.close();
             match error.downcast::<ReadError>() {
-                Ok(error) => error.to_string(),
+                Ok(error) => {
+                    self.is_refused = matches!(error, ReadError::Content { .. });
+                    error.to_string()
+                }
                 Err(error) => format!("cannot read {}: {error}", self.path),
             }
         })
@@ -149,6 +186,7 @@ impl Tail {
             self.backlog.remove(inode);
         }
         file.rewind()?;
+        self.opened_length = file.metadata()?.len();
         let resume = |from| Reader::resume(file.clone(), &self.path, &shared.decoder, from);
         let reader = match position.unterminated {
             // A last record without a line ending may have been half written, so it is read again if it has grown.
@@ -192,13 +230,18 @@ impl Tail {
     /// Gives up the file of the position. If it had unread data, `on_loss` decides whether that is an error.
     fn abandon(&mut self, shared: &Shared) -> io::Result<Outcome> {
         let cause = format!("{} was truncated, replaced or deleted", self.path);
-        if self.position.has_unread {
+        let is_replaced = Path::new(&self.path).exists();
+        // The report has asked for a corrected file.
+        let is_corrected = self.is_refused && is_replaced;
+        if self.position.has_unread && !is_corrected {
             let cause = format!("{cause} before it was read to its end");
             shared.losses.apply(Loss::Missing, &cause, "put it back").map_err(io::Error::other)?;
-        } else if Path::new(&self.path).exists() {
+        } else if is_replaced {
             shared.logger.warn(&format!("{cause}; reading it from the start"));
         }
         (self.position, self.released, self.abandoned, self.shrunk) = (Position::default(), true, true, None);
+        self.wait = None;
+        self.is_refused = false;
         Ok(Outcome::Abandoned)
     }
 
@@ -257,6 +300,7 @@ impl Tail {
         {
             position = end;
         }
+        self.wait = None;
         self.begin(file, position, shared)
     }
 
@@ -275,24 +319,48 @@ impl Tail {
         }
         let growing = shared.follow && !self.draining;
         let is_at_end = !shared.follow && self.position.unterminated.is_some() && metadata.len() == self.position.size;
-        let step = if is_at_end { Step::End } else { reader.next(growing).map_err(io::Error::other)? };
+        let step = if is_at_end {
+            Ok(Step::End)
+        } else if growing {
+            follow(reader, &mut self.wait, &metadata)
+        } else {
+            self.wait = None;
+            reader.next(false)
+        };
+        let step = step.map_err(io::Error::other)?;
+        self.is_refused = false;
+
+        let offset = file.stream_position()?;
         let mut position = self.position;
-        position.size = position.size.max(file.stream_position()?);
+        position.size = position.size.max(offset);
         // The bytes may come from after a truncation that happened during the read.
         let metadata = file.metadata()?;
         if !position.verify(&file, &metadata)? {
             return self.restart(file, &metadata, shared);
         }
         self.position = position;
-        // The reader and the decompressor have buffers, so the bytes read do not tell whether records remain.
-        self.position.has_unread = matches!(&step, Step::Chunk(chunk) if chunk.end().offset != metadata.len());
         if let Step::Chunk(chunk) = step {
+            // The reader and the decompressor have buffers, so the bytes read do not tell whether records remain.
+            self.position.has_unread = chunk.end().offset != metadata.len();
             (self.position.cursor, self.last_record) = (chunk.end(), Instant::now());
             self.position.unterminated = chunk.unterminated();
             return Ok(Outcome::Chunk(chunk));
         }
+
+        // A reader that has taken the end of the file as final does not notice growth. Nor does a decompressor.
+        if shared.follow && offset < self.length && self.length != self.opened_length {
+            self.position.has_unread = true;
+            return self.begin(file, self.position, shared);
+        }
+
+        self.position.has_unread = self.wait.is_some();
+        self.rest(stamp, &metadata, shared)
+    }
+
+    /// Handles the end of the open file. `stamp` is the state of the path before the read.
+    fn rest(&mut self, stamp: Stamp, metadata: &Metadata, shared: &mut Shared) -> io::Result<Outcome> {
         let is_current = stamp.is_some_and(|(inode, ..)| Some(inode) == self.position.inode);
-        if growing {
+        if shared.follow && !self.draining {
             // The watcher may have queued this file after it was opened here.
             self.position.inode.into_iter().for_each(|inode| self.backlog.remove(inode));
             self.was_missing |= stamp.is_none();
@@ -356,6 +424,7 @@ impl Tail {
         } else {
             shared.logger.warn(&format!("{} was truncated; reading it from the start", self.path));
         }
+        self.wait = None;
         self.begin(file, Position::start(metadata), shared).map(|_| Outcome::Abandoned)
     }
 }

@@ -74,6 +74,11 @@ impl Input {
         retry(&mut self.stream, buffer)
     }
 
+    /// Returns `true` if the first bytes are held back, because they are too few to identify the content.
+    pub fn is_waiting(&self) -> bool {
+        !self.head.is_empty()
+    }
+
     fn add_layer(&mut self) -> io::Result<()> {
         let head = mem::take(&mut self.head);
         let rest = io::Cursor::new(head.clone()).chain(mem::replace(&mut self.stream, Box::new(io::empty())));

@@ -17,7 +17,7 @@ use squall::{Timestamp, Value};
 
 use self::buffer::Buffer;
 use self::input::Input;
-use self::scan::{Record, Scanner};
+use self::scan::{Defect, Record, Scanner};
 use crate::decode::KEPT_PREFIX;
 use crate::decode::coverage::Coverage;
 use crate::decode::csv::Header;
@@ -183,7 +183,8 @@ impl Reader {
     /// Reads until at least one record is complete or the input ends.
     ///
     /// With `follow`, the input may still grow: an unfinished last record is held back, and `next` may be called
-    /// again after [`Step::End`]. Without it, the end of the input completes the last record.
+    /// again after [`Step::End`]. Without it, the end of the input completes the last record, and the
+    /// reader reads no further.
     ///
     /// # Errors
     /// Fails if reading or decompressing fails, or if CSV input has no usable header. The reader is then unusable.
@@ -196,6 +197,32 @@ impl Reader {
             coverage.end(self.chunks, &self.plan.presence);
         }
         Ok(step)
+    }
+
+    /// Returns `true` if the reader holds back input until more arrives, such as half a record or the lines among which
+    /// it has found no header.
+    ///
+    /// Call this after [`Step::End`]. If no more input comes, call [`next`](Self::next) without `follow` to get those
+    /// records, or the reason why there are none.
+    pub fn is_waiting(&self) -> bool {
+        if self.ended {
+            return false;
+        }
+        if self.input.is_waiting() {
+            return true;
+        }
+
+        let buffered = self.offset + self.buffer.len as u64;
+        match (self.returned, &self.scanner) {
+            (Some(end), _) => buffered > end,
+            (None, Some(scanner)) => self.buffer.len > 0 || scanner.is_in_document(),
+            (None, None) => buffered > self.resume.offset,
+        }
+    }
+
+    /// Returns `true` once the reader has detected the JSON layout or the CSV header.
+    pub fn has_layout(&self) -> bool {
+        self.scanner.is_some()
     }
 
     fn step(&mut self, follow: bool) -> Result<Step, ReadError> {
@@ -293,7 +320,8 @@ impl Reader {
         let unterminated = last.filter(|it| self.ended && it.range.end == data.len()).map(|it| Cursor {
             offset: self.offset + it.range.start as u64,
             lines: it.line - 1,
-            in_array: !self.plan.records.is_empty() && !it.range.is_empty(),
+            in_array: !self.plan.records.is_empty()
+                && (!it.range.is_empty() || matches!(it.defect, Some(Defect::UnclosedArray))),
             recent: None,
         });
         let (index, line, in_array) = scanner.resume_point();

@@ -139,6 +139,11 @@ impl Scanner {
         if is_outside { self.boundary } else { (self.start, self.start_line, self.in_array) }
     }
 
+    /// Returns `true` if the JSON array of records, or the value around it, has started and not ended.
+    pub fn is_in_document(&self) -> bool {
+        self.in_array || self.wrapper.as_ref().is_some_and(|wrapper| wrapper.is_open)
+    }
+
     /// Adjusts the indexes after `count` bytes were removed from the front of the buffer.
     pub fn shift(&mut self, count: usize) {
         if count > self.start {

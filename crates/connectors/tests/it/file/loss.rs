@@ -49,6 +49,29 @@ fn a_listed_file_that_cannot_be_examined_is_an_error() {
 }
 
 #[test]
+fn a_folder_that_cannot_be_examined_is_an_error_unless_the_pattern_skips_it() {
+    for (path, cause) in [
+        ("in/*/day/*.json", "cannot list in/b/day"),
+        ("in/*/day/1.json", "cannot read in/b/day/1.json"),
+        ("in/**/*.json", "cannot list in/b"),
+    ] {
+        let mut job = Job::reading(json!({ "type": "file", "path": path, "fields": { "id": "int" } }));
+        fs::create_dir_all(job.path("in/a/day")).unwrap();
+        fs::write(job.path("in/a/day/1.json"), id_lines([0])).unwrap();
+        for name in ["b", "_hidden"] {
+            std::os::unix::fs::symlink(name, job.path("in").join(name)).unwrap();
+        }
+
+        let error = job.run().unwrap_err();
+        assert!(error.contains(cause), "{error}");
+
+        fs::remove_file(job.path("in/b")).unwrap();
+        job.run().unwrap();
+        assert_eq!(ids(&job.rows()), [0]);
+    }
+}
+
+#[test]
 fn skipping_a_loss_reads_the_replacement_in_full() {
     let mut job = interrupted();
     fs::write(job.path("in/a"), id_lines([-1])).unwrap();

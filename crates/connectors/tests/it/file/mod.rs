@@ -7,3 +7,4 @@ mod sink;
 mod source;
 mod staging;
 mod support;
+mod unfinished;

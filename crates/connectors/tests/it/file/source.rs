@@ -250,7 +250,8 @@ fn a_reused_inode_or_a_shorter_file_is_read_from_the_start() {
 fn following_waits_for_the_end_of_a_line() {
     let scratch = Scratch::new();
     let run = scratch.copy("in/*", true);
-    scratch.write("in/a", "one\ntw");
+    // At this length the source waits for minutes, so a slow machine cannot end the wait.
+    scratch.write("in/a", format!("one\n{}tw", "\n".repeat(4_090)));
     scratch.expect("one\n");
     // A file that appears later shows that the source has looked at the half line again.
     scratch.write("in/b", "other\n");

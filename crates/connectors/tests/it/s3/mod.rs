@@ -40,6 +40,7 @@ fn on_seaweedfs() {
         source::a_rerun_reads_only_new_and_replaced_objects,
         source::tasks_share_objects_that_overlap_in_event_time,
         source::a_damaged_object_is_reported_until_it_is_replaced,
+        source::a_followed_object_whose_header_has_other_names_is_reported,
     );
     #[cfg(feature = "default")]
     crate::problems::s3_refuses_a_key_or_a_bucket(&server);

@@ -70,3 +70,17 @@ pub fn a_damaged_object_is_reported_until_it_is_replaced(server: &S3) {
     job.wait_until("recovery", |job| ids(&job.rows()) == [1, 2] && job.problem("source").is_none());
     job.stop();
 }
+
+pub fn a_followed_object_whose_header_has_other_names_is_reported(server: &S3) {
+    let mut job = reading(server, "names/*.csv", json!({ "follow": true, "poll_interval": "100ms" }));
+    server.put("names/a.csv", "id\n1\n");
+    job.start();
+    job.wait_until("the first object", |job| ids(&job.rows()) == [1]);
+
+    server.put("names/b.csv", format!("key,name\n{}", "2,ann\n".repeat(50)));
+    server.put("names/c.csv", "id\n3");
+    job.wait_until("the next object", |job| ids(&job.rows()) == [1, 3]);
+
+    let cause = "names/b.csv: no CSV header names any of the fields";
+    job.wait_until("the report", |job| job.problem("source").is_some_and(|it| it.contains(cause)));
+}
