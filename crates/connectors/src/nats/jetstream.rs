@@ -3,12 +3,13 @@
 //! Each read is one pull, which ends before the read returns. No message therefore waits in the client, where its lease
 //! would not be renewed, and no pull outlives its connection.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use async_nats::jetstream::consumer::pull::{BatchConfig, Config};
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, Info, PullConsumer};
-use async_nats::jetstream::stream::{ConsumerErrorKind, RetentionPolicy, Stream};
+use async_nats::jetstream::stream::{self, ConsumerErrorKind, DiscardPolicy, RetentionPolicy, Stream};
 use async_nats::{Message, StatusCode, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -18,9 +19,12 @@ use squall::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::delivery::Delivery;
 use super::link::{Link, STREAM_INFO, closed, failed};
+use super::note::Note;
 use super::owners::Owners;
-use super::retention::{Lost, Observation, Progress, StreamState};
+use super::retention::{Limits, Lost, Observation, Progress, Repeats, StreamState};
+use super::unacked::{Acks, Settled, Unacked};
 use super::{NatsSourceOptions, Start};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
@@ -33,6 +37,10 @@ const PULL_SILENCE: Duration = Duration::from_secs(2);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// [`Watch`](crate::broker::Watch) gives up on a request before the client does.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which a task lets the others connect after a stop. They could not tell its messages from a dead task's.
+const START_PAUSE: Duration = Duration::from_secs(1);
+/// The time for which a stopping task waits for each request that only serves its note.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// JetStream's error code for a consumer that its stream does not have.
 const CONSUMER_NOT_FOUND: u64 = 10_014;
 
@@ -45,21 +53,51 @@ struct Cursor {
     progress: Progress,
     /// The time at which the newest message that the task has read was stored.
     newest: Option<u64>,
+    /// Releases before 0.5 did not store it.
+    #[serde(default)]
+    settled: Option<Settled>,
+    /// See [`Limits::oldest`]. It applies to the messages that are not settled.
+    #[serde(default)]
+    oldest: Option<u64>,
+    /// The redeliveries that the task has received since `progress`.
+    #[serde(default)]
+    repeats: u64,
+}
+
+/// The state of the server at one check.
+struct Snapshot {
+    observation: Observation,
+    acks: Acks,
+    /// The time at which the consumer was created.
+    created: u64,
+    /// See [`Limits::oldest`].
+    oldest: Option<u64>,
+    note: Option<Note>,
 }
 
 pub(super) struct Puller {
     link: Link,
+    context: jetstream::Context,
     stream: Stream<()>,
     consumer: PullConsumer,
     /// See [`Cursor::name`].
     name: String,
     is_filtered: bool,
+    on_loss: OnLoss,
     inbox: Subject,
     messages: Mutex<async_nats::Subscriber>,
     /// The time before which nothing is pulled.
     hold: Cell<Option<Instant>>,
     /// `None` outside a cluster.
     owners: Option<Owners>,
+    /// `None` until the first check.
+    unacked: RefCell<Option<Unacked>>,
+    repeats: RefCell<Repeats>,
+    last_acked: Cell<Option<Subject>>,
+    /// Whether the session has skipped a loss.
+    has_lost: Cell<bool>,
+    /// The note to store when the session closes.
+    note: Cell<Option<Note>>,
 }
 
 /// Returns the start of a new consumer. One that replaces a deleted consumer continues after the messages already read.
@@ -120,10 +158,24 @@ async fn get_or_create_consumer(
     Err(Fault::setup(format!("the consumer `{name}` {flaw}; change it, or choose a new name for `consumer`")))
 }
 
-/// Returns the time in nanoseconds at which a message was stored. Its reply subject holds it, in a short or a long form.
-fn stored_at(reply: &str) -> Option<u64> {
-    let is_short = reply.bytes().filter(|byte| *byte == b'.').count() == 8;
-    if is_short { reply.rsplit('.').nth(1) } else { reply.split('.').nth(9) }?.parse().ok()
+fn nanos(time: impl Into<SystemTime>) -> u64 {
+    time.into().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64
+}
+
+/// Returns `None` for a stream that keeps acknowledged messages. It removes a message only by discarding it.
+fn limits_of(stream: &stream::Info) -> Option<Limits> {
+    let stream::Info { config, state, .. } = stream;
+    if config.retention == RetentionPolicy::Limits {
+        return None;
+    }
+
+    let exceeds_half = |used: u64, limit: i64| limit > 0 && used > limit.cast_unsigned() / 2;
+    let is_half_full = exceeds_half(state.messages, config.max_messages) || exceeds_half(state.bytes, config.max_bytes);
+    Some(Limits {
+        is_crowded: is_half_full && config.discard == DiscardPolicy::Old,
+        max_age: (!config.max_age.is_zero()).then_some(config.max_age.as_nanos() as u64),
+        first_stored_at: (state.messages > 0).then(|| nanos(state.first_timestamp)),
+    })
 }
 
 fn progress_of(info: &Info) -> Progress {
@@ -149,38 +201,200 @@ impl Puller {
         self.link.guard(async { Box::pin(self.consumer.get_info()).await.map_err(failed) }).await
     }
 
-    /// Looks for a loss since the last call, and updates the cursor. Also returns `false` if the user may not see the
-    /// state of the stream.
-    async fn check_losses(&self, task: &Task) -> Result<(Info, bool), Fault> {
+    /// Returns the saved cursor, unless it belongs to another stream or consumer.
+    fn cursor(&self, task: &Task) -> Option<Cursor> {
+        task.cursor::<Cursor>().filter(|cursor| cursor.name == self.name)
+    }
+
+    async fn observe(&self, task: &Task) -> Result<Snapshot, Fault> {
+        // A removal moves the floor. A recovery must not see that floor without the removal.
+        let may_recover = self.unacked.borrow().as_ref().is_none_or(Unacked::is_recovering);
+        let earlier = if may_recover { Some(self.info().await?) } else { None };
+
         let stream = self.link.if_permitted(Box::pin(self.stream.get_info()));
         let stream = self.link.guard(async { stream.await.transpose().map_err(failed) }).await?;
         let info = self.info().await?;
-        let consumer = progress_of(&info);
-        let state = stream.as_ref().map(|it| StreamState {
-            removed: it.state.first_sequence.saturating_sub(1),
-            last: it.state.last_sequence,
-            removes_acked: it.config.retention != RetentionPolicy::Limits,
-        });
-        let observation = Observation { stream: state, consumer, is_filtered: self.is_filtered };
-        let created = SystemTime::from(info.created).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let (name, created) = (self.name.clone(), created.as_nanos() as u64);
 
-        let known = task.cursor::<Cursor>().filter(|it| it.name == name);
-        let mut before = consumer;
-        if let Some(known) = &known {
-            if consumer.continues(known.progress, known.created == created) {
-                before = known.progress;
-            } else {
-                task.lose(&replaced(&name), 0)?;
+        let now = task.clock.now().micros().unsigned_abs() * 1_000;
+        let limits = stream.as_ref().and_then(limits_of);
+        let oldest = limits.and_then(|limits| limits.oldest(now));
+        let unsettled_since = self.cursor(task).and_then(|cursor| cursor.oldest).or(oldest).unwrap_or_default();
+        let may_discard = limits.is_none_or(|limits| limits.may_discard(unsettled_since, now));
+
+        let state = stream.map(|stream| StreamState {
+            removed: stream.state.first_sequence.saturating_sub(1),
+            last: stream.state.last_sequence,
+            removes_acked: limits.is_some(),
+            may_discard,
+        });
+        let is_filtered = self.is_filtered;
+        let observation =
+            Observation { stream: state, consumer: progress_of(&info), is_filtered, is_shared: task.tasks > 1 };
+
+        let earlier = earlier.as_ref().unwrap_or(&info);
+        let acks = Acks {
+            consumer: progress_of(earlier),
+            floor: earlier.ack_floor.stream_sequence,
+            unacked: earlier.num_ack_pending as u64,
+            is_filtered,
+            removed: state.map(|state| state.removed),
+            may_discard,
+        };
+
+        // The configuration, and the note with it, may have been copied from another consumer.
+        let note = info.config.description.as_deref().and_then(Note::parse);
+        let note = note.filter(|note| observation.progress().follows(note.progress));
+        Ok(Snapshot { observation, acks, created: nanos(info.created), oldest, note })
+    }
+
+    async fn check_at_start(&self, options: &NatsSourceOptions, task: &Task) -> Result<(), Fault> {
+        let Snapshot { observation, note, .. } = self.check_losses(task).await?;
+
+        let is_first = note.is_some_and(|note| note.progress.deliveries == observation.consumer.deliveries);
+        if observation.is_shared && is_first {
+            self.hold.set(self.hold.get().max(Some(Instant::now() + START_PAUSE)));
+        }
+
+        if observation.stream.is_none() {
+            let advice =
+                format!("to notice every message that expires unread, allow the user to publish to {STREAM_INFO}.>");
+            if options.on_loss == OnLoss::Fail {
+                return Err(Fault::setup(format!("`on_loss = \"fail\"` needs the state of the stream; {advice}")));
             }
+            task.logger.warn(&advice);
         }
-        if let Lost { at_least, at_most: count @ 1.. } = observation.lost_since(before) {
-            let bound = if at_least < count { "up to " } else { "" };
-            task.lose(&format!("{bound}{count} messages were removed before the consumer {name} read them"), at_least)?;
+        Ok(())
+    }
+
+    /// Looks for a loss since the last call, and updates the cursor.
+    async fn check_losses(&self, task: &Task) -> Result<Snapshot, Fault> {
+        let snapshot = Box::pin(self.observe(task)).await?;
+        let Snapshot { observation, created, .. } = snapshot;
+
+        let mut known = self.cursor(task);
+        let newest = known.as_ref().and_then(|known| known.newest);
+        if known.take_if(|known| !observation.consumer.continues(known.progress, known.created == created)).is_some() {
+            task.lose(&replaced(&self.name), 0)?;
+            self.unacked.replace(None);
         }
-        let newest = known.and_then(|it| it.newest);
-        task.set_cursor(&Cursor { name, created, progress: observation.progress(), newest });
-        Ok((info, stream.is_some()))
+
+        let unread = self.lost_unread(&snapshot, known.as_ref());
+        let unacked = self.lost_unacked(&snapshot, known.as_ref());
+        Box::pin(self.report(task, unread, unacked)).await?;
+
+        let unacked = self.unacked.borrow();
+        let is_recovering = unacked.as_ref().is_some_and(Unacked::is_recovering);
+        let earlier = known.and_then(|known| known.oldest).filter(|_| is_recovering);
+        task.set_cursor(&Cursor {
+            name: self.name.clone(),
+            created,
+            progress: observation.progress(),
+            newest,
+            settled: unacked.as_ref().map(Unacked::settled),
+            oldest: earlier.or(snapshot.oldest),
+            repeats: self.repeats.borrow().unchecked(),
+        });
+        Ok(snapshot)
+    }
+
+    /// Counts the messages that were removed before their first delivery.
+    fn lost_unread(&self, snapshot: &Snapshot, known: Option<&Cursor>) -> Lost {
+        let mut before = known.map_or(snapshot.observation.consumer, |known| known.progress);
+
+        let is_first_check = self.unacked.borrow().is_none();
+        if is_first_check {
+            let mut inherited = known.map_or(0, |known| known.repeats);
+            if let Some(note) = snapshot.note.filter(|note| note.progress.follows(before) && note.progress != before) {
+                before = note.progress;
+                inherited = 0;
+            }
+            self.repeats.replace(Repeats::inheriting(inherited));
+        }
+
+        self.repeats.borrow_mut().check(snapshot.observation, before)
+    }
+
+    /// Counts the messages that were removed after a delivery to an earlier session.
+    fn lost_unacked(&self, snapshot: &Snapshot, known: Option<&Cursor>) -> Lost {
+        let mut unacked = self.unacked.borrow_mut();
+        let at_most = match &mut *unacked {
+            Some(unacked) => unacked.check(&snapshot.acks, Instant::now()),
+            None => {
+                let saved = known.and_then(|known| known.settled);
+                let (started, lost) =
+                    Unacked::start(saved, snapshot.note, snapshot.observation.is_shared, &snapshot.acks);
+                *unacked = Some(started);
+                lost
+            }
+        };
+
+        // They may have been processed after the position was saved, so none is certain to be lost.
+        Lost { at_least: 0, at_most }
+    }
+
+    /// Applies `on_loss` to the messages that were removed before their first delivery, and to those removed after it.
+    async fn report(&self, task: &Task, unread: Lost, unacked: Lost) -> Result<(), Fault> {
+        if unread.at_most == 0 && unacked.at_most == 0 {
+            return Ok(());
+        }
+        self.has_lost.set(true);
+
+        // The error stops the other tasks, so this must come before it.
+        if self.on_loss == OnLoss::Fail && task.tasks > 1 {
+            // A pull that ends meanwhile must not save a position that settles the lost messages.
+            self.unacked.replace(None);
+            self.update_note(Note::forbid(&self.context, &self.name)).await;
+        }
+
+        let removed = |lost: Lost| {
+            let bound = if lost.at_least < lost.at_most { "up to " } else { "" };
+            format!("{bound}{} messages were removed before the consumer {}", lost.at_most, self.name)
+        };
+        if unread.at_most > 0 {
+            task.lose(&format!("{} read them", removed(unread)), unread.at_least)?;
+        }
+        if unacked.at_most > 0 {
+            task.lose_own(&format!("{} acknowledged them", removed(unacked)), unacked.at_least)?;
+        }
+        Ok(())
+    }
+
+    /// Awaits an update of the note. The user may lack the permission, and the source works without it.
+    async fn update_note(&self, update: impl Future<Output = Result<(), Fault>>) {
+        if let Ok(Err(fault)) = timeout(NOTE_TIMEOUT, self.link.guard(Box::pin(update))).await {
+            tracing::debug!("cannot update the description of the consumer {}: {}", self.name, fault.message);
+        }
+    }
+
+    /// Records a message of the current pull.
+    fn receive(&self, delivery: Delivery) {
+        if delivery.is_repeat {
+            self.repeats.borrow_mut().add(delivery.number);
+        }
+        if let Some(unacked) = &mut *self.unacked.borrow_mut() {
+            unacked.receive(delivery);
+        }
+    }
+
+    /// Updates the cursor, which is saved with the messages of the pull.
+    fn end_pull(&self, task: &Task, newest: Option<u64>) {
+        let Some(mut cursor) = self.cursor(task) else { return };
+
+        if let Some(unacked) = &mut *self.unacked.borrow_mut() {
+            unacked.end_pull();
+            cursor.settled = Some(unacked.settled());
+        }
+        cursor.newest = cursor.newest.max(newest);
+        cursor.repeats = self.repeats.borrow().unchecked();
+        task.set_cursor(&cursor);
+    }
+
+    /// Waits until the server has applied the acknowledgements, which it queues apart from other requests.
+    async fn await_acks(&self) {
+        let Some(reply) = self.last_acked.take() else { return };
+
+        // After a failure, the note only settles fewer messages.
+        let _ = timeout(NOTE_TIMEOUT, Box::pin(self.link.client.request(reply, Bytes::new()))).await;
     }
 
     async fn pull(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<Subject>, Fault> {
@@ -199,6 +413,9 @@ impl Puller {
         let (mut messages, mut replies, count) = (self.messages.lock().await, Vec::new(), request.batch);
         let mut newest = None;
         chunk.has_append_times = true;
+        if let Some(unacked) = &mut *self.unacked.borrow_mut() {
+            unacked.begin_pull();
+        }
         self.consumer.request_batch(request, self.inbox.clone()).await.map_err(failed)?;
         while replies.len() < count {
             let Ok(message) = timeout(PULL_SILENCE, messages.next()).await else {
@@ -208,7 +425,12 @@ impl Puller {
             };
             match message.ok_or_else(closed)? {
                 Message { reply: Some(reply), subject, payload, .. } => {
-                    let nanos = stored_at(&reply);
+                    let delivery = Delivery::parse(&reply);
+                    if let Some(delivery) = delivery {
+                        self.receive(delivery);
+                    }
+
+                    let nanos = delivery.map(|delivery| delivery.stored_at);
                     let time = nanos.map(|nanos| Timestamp::from_micros((nanos / 1_000).cast_signed()));
                     chunk.push(&payload, &subject, time.unwrap_or_else(|| task.clock.now()));
                     newest = newest.max(nanos);
@@ -220,9 +442,7 @@ impl Puller {
                 }
             }
         }
-        if let Some(cursor) = task.cursor::<Cursor>().filter(|cursor| cursor.newest < newest) {
-            task.set_cursor(&Cursor { newest, ..cursor });
-        }
+        self.end_pull(task, newest);
         Ok(replies)
     }
 
@@ -274,7 +494,12 @@ impl Session for Puller {
         let consumer = link.guard(get_or_create_consumer(&stream, options, policy)).await?;
         if let Some(cursor) = deleted {
             // The new consumer is no further loss.
-            task.set_cursor(&Cursor { progress: progress_of(consumer.cached_info()), ..cursor });
+            task.set_cursor(&Cursor {
+                progress: progress_of(consumer.cached_info()),
+                settled: None,
+                repeats: 0,
+                ..cursor
+            });
         }
         let has_filters = found["config"]["filter_subjects"].is_array();
         let is_filtered = has_filters || !consumer.cached_info().config.filter_subject.is_empty();
@@ -288,15 +513,25 @@ impl Session for Puller {
             Some(ownership) => Some(Owners::subscribe(&link.client, ownership, &name).await?),
             None => None,
         };
-        let puller = Self { link, stream, consumer, name, is_filtered, inbox, messages, hold, owners };
-        if !Box::pin(puller.check_losses(task)).await?.1 {
-            let advice =
-                format!("to notice every message that expires unread, allow the user to publish to {STREAM_INFO}.>");
-            if options.on_loss == OnLoss::Fail {
-                return Err(Fault::setup(format!("`on_loss = \"fail\"` needs the state of the stream; {advice}")));
-            }
-            task.logger.warn(&advice);
-        }
+        let puller = Self {
+            link,
+            context,
+            stream,
+            consumer,
+            name,
+            is_filtered,
+            on_loss: options.on_loss,
+            inbox,
+            messages,
+            hold,
+            owners,
+            unacked: RefCell::default(),
+            repeats: RefCell::default(),
+            last_acked: Cell::default(),
+            has_lost: Cell::default(),
+            note: Cell::default(),
+        };
+        Box::pin(puller.check_at_start(options, task)).await?;
         Ok(puller)
     }
 
@@ -312,6 +547,7 @@ impl Session for Puller {
     }
 
     async fn ack(&self, replies: &[Subject]) -> Result<(), Fault> {
+        self.last_acked.set(replies.last().cloned());
         self.reply(replies, b"").await
     }
 
@@ -320,12 +556,33 @@ impl Session for Puller {
             self.link.guard(owners.announce(&self.link.client, ownership)).await?;
         }
 
-        let (info, _) = Box::pin(self.check_losses(task)).await?;
-        Ok(Backlog { unread: info.num_pending, unacked: info.num_ack_pending as u64 })
+        let Snapshot { acks, .. } = Box::pin(self.check_losses(task)).await?;
+        Ok(Backlog { unread: acks.consumer.pending, unacked: acks.unacked })
     }
 
-    async fn check_at_stop(&self, task: &Task) -> Result<(), Fault> {
-        Box::pin(self.check_losses(task)).await.map(drop)
+    async fn check_at_stop(&self, task: &Task, unprocessed: &[Subject]) -> Result<(), Fault> {
+        self.await_acks().await;
+        let Snapshot { observation, acks, .. } = Box::pin(self.check_losses(task)).await?;
+
+        // The floor passes an unacknowledged message only if that was removed. A message may have arrived twice.
+        let gone = acks.removed.unwrap_or(acks.floor);
+        let deliveries = unprocessed.iter().filter_map(|reply| Delivery::parse(reply));
+        let sequences: BTreeSet<u64> = deliveries.map(|delivery| delivery.sequence).collect();
+        let count = sequences.range(..=gone).count() as u64;
+        if acks.may_discard {
+            Box::pin(self.report(task, Lost::default(), Lost { at_least: count, at_most: count })).await?;
+        }
+
+        // The position of a single task that has lost nothing tells as much as a note.
+        if let Some(unacked) = &*self.unacked.borrow()
+            && (observation.is_shared || self.has_lost.get())
+        {
+            let reported = if acks.may_discard { gone + 1 } else { 0 };
+            let handed_back = sequences.range(reported..).next().map_or(u64::MAX, |first| first.saturating_sub(1));
+            let settled = unacked.settled_at_stop(&acks).min(handed_back);
+            self.note.set(Some(Note { progress: observation.progress(), settled }));
+        }
+        Ok(())
     }
 
     fn lease(&self) -> Option<Duration> {
@@ -340,20 +597,12 @@ impl Session for Puller {
         // An open pull would receive the messages that are handed back.
         self.messages.lock().await.unsubscribe().await.map_err(failed)?;
         self.reply(unprocessed, b"-NAK").await?;
-        self.info().await.map(drop)
-    }
-}
+        self.info().await?;
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_forms_of_a_reply_subject_hold_the_time() {
-        let time = Some(1_700_000_000_123_456_789);
-        assert_eq!(stored_at("$JS.ACK.stream.consumer.1.7.7.1700000000123456789.0"), time);
-        assert_eq!(stored_at("$JS.ACK._.account.stream.consumer.1.7.7.1700000000123456789.0"), time);
-        assert_eq!(stored_at("$JS.ACK._.account.stream.consumer.1.7.7.1700000000123456789.0.token"), time);
-        assert_eq!(stored_at("_INBOX.1"), None);
+        // This comes last, because a refused permission ends the connection.
+        if let Some(note) = self.note.get() {
+            self.update_note(note.store(&self.context, &self.name, self.has_lost.get())).await;
+        }
+        Ok(())
     }
 }

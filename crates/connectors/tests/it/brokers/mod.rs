@@ -4,6 +4,8 @@
 pub mod mqtt;
 #[cfg(feature = "nats")]
 pub mod nats;
+#[cfg(feature = "nats")]
+mod nats_losses;
 #[cfg(feature = "redis")]
 pub mod redis;
 #[cfg(feature = "redis")]

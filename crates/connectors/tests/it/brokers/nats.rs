@@ -14,7 +14,7 @@ use super::{
 use crate::job::{Job, id_lines, ids, run_cases};
 
 /// Runs `action` on a new connection.
-fn with_client<T>(broker: &Broker, action: impl AsyncFnOnce(async_nats::Client, Context) -> T) -> T {
+pub fn with_client<T>(broker: &Broker, action: impl AsyncFnOnce(async_nats::Client, Context) -> T) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let limit = std::time::Duration::from_secs(120);
         let connect = async_nats::ConnectOptions::new().connection_timeout(limit).connect(broker.address());
@@ -75,7 +75,7 @@ pub fn subjects(broker: &Broker, name: &str) -> Vec<String> {
     })
 }
 
-fn consumer_info(broker: &Broker, name: &str) -> Info {
+pub fn consumer_info(broker: &Broker, name: &str) -> Info {
     with_client(broker, async |_, context| {
         context.get_stream(name).await.unwrap().consumer_info("squall").await.unwrap()
     })
@@ -90,7 +90,7 @@ pub fn sink(broker: &Broker, subject: &str) -> Value {
 }
 
 /// Creates a stream with the given ids, and a job that reads it.
-fn stream_reader(broker: &Broker, name: &str, ids: std::ops::Range<i64>, more: Value) -> Job {
+pub fn stream_reader(broker: &Broker, name: &str, ids: std::ops::Range<i64>, more: Value) -> Job {
     create_stream(broker, name);
     publish(broker, name, &id_lines(ids));
     reader(source(broker, name), more)

@@ -1,0 +1,43 @@
+//! Parses the reply subject of a JetStream message.
+
+/// One delivery of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Delivery {
+    /// Whether the message was delivered before.
+    pub is_repeat: bool,
+    /// The message's sequence in the stream.
+    pub sequence: u64,
+    /// The number of this delivery among all of the consumer's.
+    pub number: u64,
+    /// The time at which the message was stored, in nanoseconds since 1970.
+    pub stored_at: u64,
+}
+
+impl Delivery {
+    /// Parses the short form, or the long one that also names a domain and an account.
+    pub(super) fn parse(reply: &str) -> Option<Self> {
+        let is_short = reply.bytes().filter(|byte| *byte == b'.').count() == 8;
+        let mut tokens = reply.split('.').skip(if is_short { 4 } else { 6 });
+        let mut next = || tokens.next()?.parse::<u64>().ok();
+
+        Some(Self { is_repeat: next()? > 1, sequence: next()?, number: next()?, stored_at: next()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_of_a_reply_subject_are_parsed() {
+        let delivery = Delivery { is_repeat: true, sequence: 7, number: 9, stored_at: 1_700_000_000_123_456_789 };
+        for reply in [
+            "$JS.ACK.stream.consumer.2.7.9.1700000000123456789.0",
+            "$JS.ACK._.account.stream.consumer.2.7.9.1700000000123456789.0",
+            "$JS.ACK._.account.stream.consumer.2.7.9.1700000000123456789.0.token",
+        ] {
+            assert_eq!(Delivery::parse(reply), Some(delivery), "{reply}");
+        }
+        assert_eq!(Delivery::parse("_INBOX.1"), None);
+    }
+}

@@ -1,0 +1,251 @@
+//! Messages that disappear from a JetStream stream, against a real server.
+
+use std::time::Duration;
+
+use async_nats::jetstream::consumer::pull;
+use async_nats::jetstream::stream::{self, DiscardPolicy, RetentionPolicy};
+use futures_util::StreamExt;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use squall_test_servers::Broker;
+
+use super::nats::{consumer_info, publish, set_limit, source, stream_reader, with_client};
+use super::{reader, wait_for_ids};
+use crate::job::{Job, id_lines, ids, run_cases};
+
+const REPORT: &str = "SQ9012";
+const UNACKED: &str = "messages were removed before the consumer";
+
+#[test]
+fn every_loss_is_reported_once() {
+    run_cases!(&Broker::nats(None);
+        a_gap_among_as_many_redeliveries,
+        messages_that_are_discarded_while_a_killed_task_has_them,
+        messages_that_are_discarded_before_their_redelivery,
+        messages_that_expire_in_a_work_queue,
+        a_loss_just_before_a_stop,
+    );
+}
+
+#[test]
+fn no_loss_is_reported_without_one() {
+    run_cases!(&Broker::nats(None);
+        tasks_that_keep_up_with_a_capped_stream,
+        redelivered_messages_that_are_then_discarded,
+        a_kill_with_a_work_queue,
+    );
+}
+
+/// Keeps only the last `count` messages.
+fn trim(broker: &Broker, stream: &str, count: i64) {
+    set_limit(broker, stream, count, DiscardPolicy::Old);
+    set_limit(broker, stream, -1, DiscardPolicy::Old);
+}
+
+/// Reads the ids 0 to 2 and saves that position. Then starts a run whose rows fail.
+fn read_then_stall(broker: &Broker, stream: &str, mut job: Job) -> Job {
+    job.spec.durable = true;
+    job.start();
+    wait_for_ids(&job, 0..3);
+    job.stop();
+
+    job.spec.gated = true;
+    publish(broker, stream, &id_lines(3..6));
+    job.start();
+    job.wait_until("the deliveries", |job| job.metric("failed") > Some(0) && unacked(broker, stream) == 3);
+    job
+}
+
+/// Returns a job that was killed while it had the ids 3 to 5, and whose next run fails at a loss.
+fn killed_with_messages(broker: &Broker, stream: &str, tasks: u32, more: Value) -> Job {
+    let mut job = stream_reader(broker, stream, 0..3, more);
+    job.spec.tasks = Some(tasks);
+    kill(read_then_stall(broker, stream, job))
+}
+
+fn kill(mut job: Job) -> Job {
+    job.kill();
+    job.open_gate();
+    job.spec.source["on_loss"] = "fail".into();
+    job
+}
+
+fn unacked(broker: &Broker, stream: &str) -> usize {
+    consumer_info(broker, stream).num_ack_pending
+}
+
+/// Asserts that the running job fails, and so does the next run. The run after one with `"skip"` reports nothing.
+#[track_caller]
+fn fail_twice_then_skip(broker: &Broker, stream: &str, job: &mut Job) {
+    for error in [job.wait().unwrap_err(), job.run().unwrap_err()] {
+        assert!(error.contains(UNACKED) && error.contains("acknowledged them"), "{error}");
+    }
+
+    for (on_loss, id) in [("skip", 100), ("fail", 101)] {
+        job.spec.source["on_loss"] = on_loss.into();
+        publish(broker, stream, &id_lines([id]));
+        job.start();
+        job.wait_until("the new row", |job| ids(&job.rows()).contains(&id));
+        job.stop();
+        assert_eq!(job.log().contains(REPORT), on_loss == "skip", "{}", job.log());
+    }
+}
+
+fn a_gap_among_as_many_redeliveries(broker: &Broker) {
+    let mut job = stream_reader(broker, "masked", 0..7, json!({}));
+    job.spec.gated = true;
+
+    // The limit keeps the server from delivering more than the first three messages.
+    let config = pull::Config {
+        durable_name: Some("squall".to_owned()),
+        ack_wait: Duration::from_secs(300),
+        max_ack_pending: 3,
+        ..Default::default()
+    };
+    let replies: Vec<_> = with_client(broker, async |_, context| {
+        let consumer = context.create_consumer_on_stream(config, "masked").await.unwrap();
+        let messages = consumer.batch().max_messages(3).messages().await.unwrap();
+        messages.map(|message| message.unwrap().reply.clone().unwrap()).collect().await
+    });
+    job.start();
+    job.wait_until("a pull", |_| consumer_info(broker, "masked").num_waiting > 0);
+
+    // The server redelivers three messages, and at once skips three others.
+    with_client(broker, async |client, context| {
+        let stream = context.get_stream("masked").await.unwrap();
+        for reply in replies {
+            client.request(reply, "-NAK".into()).await.unwrap();
+        }
+        job.wait_until("the redeliveries", |job| job.metric("source.records") == Some(3));
+        stream.purge().sequence(7).await.unwrap();
+    });
+    job.wait_until("the loss", |job| job.metric("source.lost") == Some(3));
+}
+
+fn messages_that_are_discarded_while_a_killed_task_has_them(broker: &Broker) {
+    for tasks in [1, 2] {
+        let stream = &format!("killed_{tasks}");
+        let mut job = killed_with_messages(broker, stream, tasks, json!({ "ack_wait": "2s" }));
+
+        trim(broker, stream, 1);
+        job.start();
+        fail_twice_then_skip(broker, stream, &mut job);
+    }
+}
+
+fn messages_that_are_discarded_before_their_redelivery(broker: &Broker) {
+    for tasks in [1, 2] {
+        let stream = &format!("waiting_{tasks}");
+        let mut job = killed_with_messages(broker, stream, tasks, json!({ "ack_wait": "5m" }));
+        publish(broker, stream, &id_lines([6]));
+        job.start();
+        job.wait_until("the newer row", |job| ids(&job.rows()).contains(&6));
+
+        trim(broker, stream, 1);
+        fail_twice_then_skip(broker, stream, &mut job);
+    }
+}
+
+fn configure_work_queue(broker: &Broker, name: &str, max_age_millis: u64, exists: bool) {
+    let config = stream::Config {
+        name: name.to_owned(),
+        subjects: vec![name.to_owned()],
+        retention: RetentionPolicy::WorkQueue,
+        max_age: Duration::from_millis(max_age_millis),
+        ..Default::default()
+    };
+    with_client(broker, async |_, context| {
+        if exists {
+            context.update_stream(config).await.unwrap();
+        } else {
+            context.create_stream(config).await.unwrap();
+        }
+    });
+}
+
+/// Returns a job that has read the ids 0 to 2 of a work queue, and that has 3 to 5.
+fn stalled_on_a_work_queue(broker: &Broker, stream: &str) -> Job {
+    configure_work_queue(broker, stream, 3_600_000, false);
+    publish(broker, stream, &id_lines(0..3));
+    read_then_stall(broker, stream, reader(source(broker, stream), json!({ "ack_wait": "2s" })))
+}
+
+fn messages_that_expire_in_a_work_queue(broker: &Broker) {
+    let mut job = kill(stalled_on_a_work_queue(broker, "expired"));
+    configure_work_queue(broker, "expired", 100, true);
+    job.wait_until("the expiry", |_| unacked(broker, "expired") == 0);
+
+    let error = job.run().unwrap_err();
+    assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
+fn a_kill_with_a_work_queue(broker: &Broker) {
+    let job = stalled_on_a_work_queue(broker, "queue");
+    job.open_gate();
+    job.wait_until("the acknowledgements", |_| unacked(broker, "queue") == 0);
+
+    let mut job = kill(job);
+    publish(broker, "queue", &id_lines([6]));
+    job.start();
+    wait_for_ids(&job, 0..7);
+    job.stop();
+}
+
+fn a_loss_just_before_a_stop(broker: &Broker) {
+    for is_durable in [false, true] {
+        let stream = &format!("last_{is_durable}");
+        let mut job = stream_reader(broker, stream, 0..1, json!({}));
+        job.spec.durable = is_durable;
+        job.start();
+        wait_for_ids(&job, 0..1);
+
+        // The open pull can take only one batch of these.
+        job.signal(Signal::STOP);
+        publish(broker, stream, &id_lines(1..5_000));
+        trim(broker, stream, 1);
+        job.request_stop();
+        job.signal(Signal::CONT);
+        job.wait().unwrap();
+        assert!(job.log().contains("read them"), "{}", job.log());
+
+        publish(broker, stream, &id_lines([5_000]));
+        job.start();
+        job.wait_until("the new row", |job| ids(&job.rows()).contains(&5_000));
+        job.stop();
+        assert!(!job.log().contains("read them"), "{}", job.log());
+    }
+}
+
+fn tasks_that_keep_up_with_a_capped_stream(broker: &Broker) {
+    for tasks in [1, 3] {
+        let stream = &format!("capped_{tasks}");
+        let mut job = stream_reader(broker, stream, 0..10, json!({ "on_loss": "fail" }));
+        job.spec.tasks = Some(tasks);
+        job.spec.durable = true;
+        job.start();
+        wait_for_ids(&job, 0..10);
+        job.stop();
+
+        // Each batch replaces all messages that were read, the first while the job is stopped.
+        set_limit(broker, stream, 10, DiscardPolicy::Old);
+        for start in (10..100).step_by(10) {
+            publish(broker, stream, &id_lines(start..start + 10));
+            if start == 10 {
+                job.start();
+            }
+            wait_for_ids(&job, 0..start + 10);
+        }
+        job.stop();
+    }
+}
+
+fn redelivered_messages_that_are_then_discarded(broker: &Broker) {
+    let mut job = killed_with_messages(broker, "returned", 1, json!({ "ack_wait": "2s" }));
+    job.start();
+    wait_for_ids(&job, 0..6);
+
+    set_limit(broker, "returned", 1, DiscardPolicy::Old);
+    publish(broker, "returned", &id_lines([6]));
+    wait_for_ids(&job, 0..7);
+    job.stop();
+}
