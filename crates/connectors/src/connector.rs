@@ -7,6 +7,8 @@ use serde::de::DeserializeOwned;
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
 use squall_formats::{FormatError, Pushdown};
 
+use crate::facts::{History, SinkFacts, SourceFacts, Writes};
+
 /// The text metric in which a source that is a server publishes its URL. `squall describe` shows it.
 pub const LISTEN_URL: &str = "listen_url";
 
@@ -69,6 +71,15 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
     /// a position. Records can then be repeated even with checkpoints.
     fn is_acked(&self) -> bool {
         false
+    }
+
+    /// Describes the source. The default is [cautious](SourceFacts::new).
+    fn facts(&self) -> SourceFacts {
+        SourceFacts::new(match (self.is_replayable(), self.is_acked()) {
+            (true, true) => History::Acked,
+            (true, false) => History::Rewinds,
+            (false, _) => History::Live,
+        })
     }
 
     /// Returns `true` if the source must have exactly one task.
@@ -151,6 +162,15 @@ pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + '
     /// Returns `true` if writing a row twice has the same effect as writing it once.
     fn is_idempotent(&self) -> bool {
         false
+    }
+
+    /// Describes the sink. The default is [cautious](SinkFacts::new).
+    fn facts(&self) -> SinkFacts {
+        SinkFacts::new(match (self.is_idempotent(), self.key()) {
+            (false, _) => Writes::Appends,
+            (true, []) => Writes::Once,
+            (true, key) => Writes::Upserts(key.to_vec()),
+        })
     }
 
     /// Returns `true` if the sink can delete by its [`key`](Self::key). If its input then ends with the bool column

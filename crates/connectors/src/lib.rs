@@ -22,6 +22,7 @@ mod broker;
 ))]
 mod columns;
 mod connector;
+pub mod facts;
 pub mod file;
 pub mod generator;
 #[cfg(feature = "http")]

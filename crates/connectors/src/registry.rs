@@ -70,6 +70,12 @@ pub fn missing_feature(name: &str) -> Option<&'static str> {
     features.into_iter().find(|(feature, is_built)| *feature == name && !is_built).map(|(feature, _)| feature)
 }
 
+/// Returns an option that this build's sink of type `name` lacks, and the cargo feature that adds it.
+pub fn missing_sink_option(name: &str) -> Option<(&'static str, &'static str)> {
+    let feature = missing_feature("s3")?;
+    (name == crate::file::FileSinkOptions::TYPE).then_some(("partition", feature))
+}
+
 /// Receives the option type of each connector from [`visit`].
 pub trait Visitor {
     /// Receives a source.

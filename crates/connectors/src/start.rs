@@ -6,6 +6,7 @@ use squall::Timestamp;
 use squall_types::past::Past;
 
 use crate::connector::OptionError;
+use crate::facts::Start;
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Past>, D::Error> {
     let parse = |text: String| {
@@ -23,4 +24,13 @@ pub(crate) fn check(start_at: Option<Past>, is_latest: bool) -> Option<OptionErr
 /// Returns the time from which to read, if there is one. A time after `now` counts as `now`.
 pub(crate) fn time(start_at: Option<Past>, now: Timestamp) -> Option<Timestamp> {
     start_at.map(|past| past.resolve(now).min(now))
+}
+
+/// Returns the start that `start_at` and `start` select together.
+pub(crate) fn fact(start_at: Option<Past>, is_latest: bool) -> Start {
+    match start_at {
+        Some(past) => Start::At(past),
+        None if is_latest => Start::Latest,
+        None => Start::Earliest,
+    }
 }

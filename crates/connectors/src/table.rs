@@ -22,6 +22,7 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 #[non_exhaustive]
 pub struct FileTableOptions {
     /// The file to read. It may be compressed with gzip or zstd.
+    #[schemars(extend("x-role" = "target"))]
     pub path: PathBuf,
     /// The format and the fields.
     #[serde(flatten)]

@@ -10,6 +10,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use crate::connector::{OptionError, SourceConnector};
 use crate::outage::Fault;
+use crate::facts::{History, SourceFacts, Start};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
 use crate::subscription::{self, Chunk, Protocol, Target};
@@ -19,9 +20,11 @@ use crate::subscription::{self, Chunk, Protocol, Target};
 #[non_exhaustive]
 pub struct WebSocketOptions {
     /// A `ws` or `wss` URL. A user and password in it are sent with basic authentication.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// Text messages to send each time the source connects, such as a login and a subscription. Each may be a secret.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub send: Vec<Secret>,
     /// The credentials and the time limit.
     #[serde(flatten)]
@@ -44,6 +47,10 @@ impl WebSocketOptions {
 
 impl SourceConnector for WebSocketOptions {
     const TYPE: &'static str = "websocket";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts { start: Start::Latest, side_read: Some(&[]), ..SourceFacts::new(History::Live) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         subscription::columns(&self.decode, self.target().check())

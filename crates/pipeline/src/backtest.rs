@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use squall::{Bolt, BoltContext, Collector, HealthReporter, Timestamp, TopologyBuilder, Tuple, Value};
+use squall_formats::Fields;
 
 use crate::build::Target;
 use crate::connectors::Registry;
@@ -157,8 +158,9 @@ impl Pipeline {
             node: Node::new(item, section.span.clone()),
         };
         let mut entries = section.node.filtered(|key| RECORD_OPTIONS.contains(&key)).entries().to_vec();
-        // A generator's fields describe how to make values, and a broker adds columns of its own.
-        let declared = section.node.section("fields").iter().filter(|_| component.type_name != "generator");
+        // Some sources' fields describe how to make values, and a broker adds columns of its own.
+        let describes_records = section.node.get("fields").is_some_and(|it| Fields::deserialize(it).is_ok());
+        let declared = section.node.section("fields").iter().filter(|_| describes_records);
         let field = |column: &squall::Column| {
             let declared = declared.clone().find(|it| it.key == column.name).cloned();
             declared.unwrap_or_else(|| entry(&column.name, Item::Text(column.data_type.name().to_owned())))

@@ -1,11 +1,15 @@
 //! The registered connectors, with their option types erased.
 
+#[cfg(test)]
+mod journal;
+
 use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
 use squall::{BoltDeclarer, Column, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
+use squall_connectors::facts::{SinkFacts, SourceFacts};
 use squall_connectors::registry::{
     self, Commits, DeclaredSink, OptionError, SinkConnector, SourceConnector, TableConnector, Visitor,
 };
@@ -16,6 +20,8 @@ use crate::options::{Reader, schema_of};
 
 /// The object-safe form of [`SourceConnector`].
 pub(crate) trait AnySource: Any + Send + Sync {
+    fn schema(&self) -> Json;
+    fn facts(&self) -> SourceFacts;
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
     fn is_bounded(&self) -> bool;
     fn is_replayable(&self) -> bool;
@@ -42,6 +48,8 @@ pub(crate) trait AnySource: Any + Send + Sync {
 
 /// The object-safe form of [`SinkConnector`].
 pub(crate) trait AnySink: Any + Send + Sync {
+    fn schema(&self) -> Json;
+    fn facts(&self) -> SinkFacts;
     fn check(&self, input: &[Column]) -> Vec<OptionError>;
     fn key(&self) -> &[String];
     fn is_idempotent(&self) -> bool;
@@ -63,6 +71,7 @@ pub(crate) trait AnySink: Any + Send + Sync {
 
 /// The object-safe form of [`TableConnector`].
 pub(crate) trait AnyTable: Send + Sync {
+    fn schema(&self) -> Json;
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
     fn local_path(&self) -> Option<&Path>;
     fn load(&self) -> Result<Vec<Vec<Value>>, String>;
@@ -76,6 +85,14 @@ fn options_of<T: SourceConnector>(source: &dyn AnySource) -> Option<&T> {
 }
 
 impl<T: SourceConnector> AnySource for Erased<T> {
+    fn schema(&self) -> Json {
+        schema_of::<T>()
+    }
+
+    fn facts(&self) -> SourceFacts {
+        self.0.facts()
+    }
+
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.0.check()
     }
@@ -142,6 +159,14 @@ fn other_sinks<'a, T: SinkConnector>(
 }
 
 impl<T: SinkConnector> AnySink for Erased<T> {
+    fn schema(&self) -> Json {
+        schema_of::<T>()
+    }
+
+    fn facts(&self) -> SinkFacts {
+        self.0.facts()
+    }
+
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         self.0.check(input)
     }
@@ -189,6 +214,10 @@ impl<T: SinkConnector> AnySink for Erased<T> {
 }
 
 impl<T: TableConnector> AnyTable for Erased<T> {
+    fn schema(&self) -> Json {
+        schema_of::<T>()
+    }
+
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.0.check()
     }
@@ -229,6 +258,8 @@ impl Registry {
         registry::visit(&mut registry);
         registry.source::<squall_subprocess::PythonSourceOptions>();
         registry.source::<squall_subprocess::ShellSourceOptions>();
+        #[cfg(test)]
+        journal::register(&mut registry);
         registry
     }
 }

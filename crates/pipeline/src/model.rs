@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use squall::{Checkpoints, Column};
+use squall_connectors::facts::{SinkFacts, SourceFacts};
 use squall_operators::Operator;
 use squall_sql::{Notes, Query, Revision, StreamSchema};
 
@@ -147,6 +148,26 @@ impl Component {
         }
     }
 
+    /// Returns `None` unless the component is a source.
+    pub fn source_facts(&self) -> Option<SourceFacts> {
+        let Kind::Source { connector, .. } = &self.kind else { return None };
+        Some(connector.facts())
+    }
+
+    /// Returns `None` unless the component is a sink.
+    pub fn sink_facts(&self) -> Option<SinkFacts> {
+        let Kind::Sink { connector, .. } = &self.kind else { return None };
+        Some(connector.facts())
+    }
+
+    pub fn reads_stdin(&self) -> bool {
+        self.source_facts().is_some_and(|facts| facts.is_stdio)
+    }
+
+    pub fn writes_stdout(&self) -> bool {
+        self.sink_facts().is_some_and(|facts| facts.is_stdio)
+    }
+
     /// Returns the local path that the component uses, and whether the file declares it as shared.
     pub fn local_path(&self) -> Option<(&Path, bool)> {
         match &self.kind {
@@ -179,6 +200,17 @@ impl Pipeline {
 
     pub(crate) fn component(&self, id: &str) -> Option<&Component> {
         self.components.iter().find(|component| component.id == id)
+    }
+
+    /// Returns the JSON Schema of the options of the connector `id` in `section`, or null if it is not a connector.
+    pub(crate) fn connector_schema(&self, section: &str, id: &str) -> serde_json::Value {
+        let schema = match (section, self.component(id).map(|component| &component.kind)) {
+            ("spout", Some(Kind::Source { connector, .. })) => Some(connector.schema()),
+            ("sink", Some(Kind::Sink { connector, .. })) => Some(connector.schema()),
+            ("table", _) => self.tables.iter().find(|table| table.id == id).map(|table| table.connector.schema()),
+            _ => None,
+        };
+        schema.unwrap_or_default()
     }
 
     /// Returns the components that read a stream.

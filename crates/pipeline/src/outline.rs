@@ -29,6 +29,12 @@ pub struct Outline {
     /// Whether the file is written in SQL.
     #[serde(skip)]
     pub is_script: bool,
+    /// Whether a source reads standard input.
+    #[serde(skip)]
+    pub reads_stdin: bool,
+    /// Whether a sink writes to standard output.
+    #[serde(skip)]
+    pub writes_stdout: bool,
 }
 
 /// The section of the file that declares a component.
@@ -105,6 +111,8 @@ impl Pipeline {
             components: self.tables.iter().map(table_outline).chain(components).collect(),
             warnings: crate::warnings::of(self, &retractions),
             is_script: self.is_script(),
+            reads_stdin: self.components.iter().any(Component::reads_stdin),
+            writes_stdout: self.components.iter().any(Component::writes_stdout),
         }
     }
 

@@ -32,13 +32,13 @@ impl Pipeline {
     fn is_file_to_file(&self) -> bool {
         let is_file_sink = |it: &Component| match &it.kind {
             Kind::Sink { connector, .. } => {
-                it.type_name == "file" && matches!(connector.commits(), Commits::AfterCheckpoints(_))
+                connector.local_path().is_some() && matches!(connector.commits(), Commits::AfterCheckpoints(_))
             }
             _ => false,
         };
         let qualifies = |it: &Component| match &it.kind {
-            Kind::Source { connector, .. } => matches!(it.type_name, "file" | "s3") && connector.is_bounded(),
-            Kind::Sink { .. } => is_file_sink(it) || it.type_name == "stdout",
+            Kind::Source { connector, .. } => connector.facts().reads_files && connector.is_bounded(),
+            Kind::Sink { .. } => is_file_sink(it) || it.writes_stdout(),
             // A checkpoint waits for the acks of a shell bolt, whose child may hold rows for any time.
             Kind::Operator(_) => it.type_name != "shell",
             Kind::Query { .. } | Kind::View(_) => true,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use squall_connectors::facts::OptionRole;
 use squall_subprocess::PythonFunctionOptions;
 
 use crate::check::scaling::ScalingKeys;
@@ -163,7 +164,7 @@ fn accept_placeholders(schema: &mut Value) {
         let is_choice = property.get("enum").or_else(|| property.get("oneOf")).is_some();
         if is_choice || ["integer", "number", "boolean"].into_iter().any(has_type) {
             let mut own = property.take();
-            for note in ["description", "default"] {
+            for note in ["description", "default", OptionRole::KEY] {
                 if let Some(value) = own.as_object_mut().and_then(|own| own.remove(note)) {
                     property[note] = value;
                 }

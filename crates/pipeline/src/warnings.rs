@@ -8,7 +8,7 @@ use crate::plan::Retractions;
 
 /// Returns the warnings that `squall check` and `squall run` print.
 pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> {
-    let mut warnings = templates::warnings(&pipeline.root);
+    let mut warnings = templates::warnings(pipeline);
     warnings.extend_from_slice(&pipeline.file_warnings);
 
     for component in &pipeline.components {

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use squall_connectors::facts::OptionRole;
 
 use crate::error::{CliError, PipelineError};
 use crate::output::{Output, Table, View, show};
@@ -25,6 +26,7 @@ struct ConnectorOption {
     /// The types or the values that the option accepts.
     types: Vec<String>,
     required: bool,
+    role: OptionRole,
     default: Value,
     description: String,
 }
@@ -35,6 +37,7 @@ fn options(schema: &Value) -> Vec<ConnectorOption> {
         name: name.clone(),
         types: squall_pipeline::option_types(option).iter().map(|it| it.replace('`', "\"")).collect(),
         required: schema["required"].as_array().is_some_and(|names| names.iter().any(|it| it == name)),
+        role: OptionRole::of(option),
         default: option["default"].clone(),
         description: Vec::from_iter(option["description"].as_str().unwrap_or_default().split_whitespace()).join(" "),
     };

@@ -248,6 +248,12 @@ fn connectors_lists_the_options_of_a_type() {
         assert!(text.contains(part), "{part}\n{text}");
     }
     let listed: Value = serde_json::from_str(&folder.run("connectors stdin -o json", 0).0).unwrap();
-    assert!(listed["connectors"][0]["options"].as_array().unwrap().iter().any(|it| it["name"] == "format"));
+    assert!(
+        listed["connectors"][0]["options"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["name"] == "format" && it["role"] == "shape")
+    );
     assert!(folder.run("connectors kafak", 2).1.contains("did you mean `kafka`?"));
 }

@@ -8,10 +8,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, Secret, Source, SourceSettings, SpoutContext, SpoutDeclarer, Timestamp, TopologyBuilder};
 use squall_formats::{DecodeOptions, Field, FieldType, Fields, Format, Pushdown, TimeUnit, parse_timestamp};
+use squall_types::past::Past;
 
 use self::cursor::{Overlap, Position, Verdict};
 pub use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::{History, SourceFacts, Start};
 use crate::loss::Losses;
 use crate::outage::Fault;
 pub use crate::subscription::ConnectionOptions;
@@ -33,21 +35,27 @@ const MAX_EVENT_BYTES: u64 = 16 << 20;
 #[non_exhaustive]
 pub struct BlueskyOptions {
     /// The server's `ws` or `wss` URL. Defaults to `wss://jetstream2.us-east.bsky.network/subscribe`.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Option<Secret>,
     /// The collections to read, such as `app.bsky.feed.post` or `app.bsky.graph.*`. The default is all.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub collections: Vec<String>,
     /// The accounts to read, such as `did:web:example.org`. The default is all.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub dids: Vec<String>,
     /// The time from which to read if there is no saved position, such as `"2026-03-04T10:00:00Z"`. The default is now.
+    #[schemars(extend("x-role" = "initial"))]
     pub start: Option<String>,
     /// The action when the server no longer has the events at the saved position.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// The names, types and paths of the fields. The default is `did`, `at`, `kind`, `operation`, `collection`, `rkey`,
     /// `text` and `record`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
     /// The credentials and the time limit.
     #[serde(flatten)]
@@ -124,6 +132,11 @@ fn is_collection(name: &str) -> bool {
 
 impl SourceConnector for BlueskyOptions {
     const TYPE: &'static str = "bluesky";
+
+    fn facts(&self) -> SourceFacts {
+        let start = self.start().ok().flatten().map_or(Start::Latest, |time| Start::At(Past::Time(time)));
+        SourceFacts { start, side_read: Some(&[]), ..SourceFacts::new(History::Rewinds) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.target().check();

@@ -4,6 +4,7 @@
 //! Each path is a split, until there are so many that they share the splits of a `pool`.
 
 mod done;
+pub(crate) mod facts;
 pub(crate) mod feed;
 pub(crate) mod folder;
 mod identity;

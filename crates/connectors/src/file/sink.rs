@@ -22,6 +22,7 @@ use super::patch::Patch;
 use super::segments::{self, Segments};
 use super::single::{Claims, OpenFile, SingleFile};
 use crate::connector::{Commits, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 
 /// The action when the output file has content that this sink did not write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -42,20 +43,25 @@ pub enum IfExists {
 #[non_exhaustive]
 pub struct FileSinkOptions {
     /// The file, or, if it ends in `/`, the folder.
+    #[schemars(extend("x-role" = "target"))]
     pub path: PathBuf,
     /// The action when a single file has content that this sink did not write.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub if_exists: IfExists,
     /// The size at which a file in a folder is finished. The default is `128MiB`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub roll_size: Option<Size>,
     /// The age at which a file in a folder is finished. The default is `5m`.
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub roll_interval: Option<Duration>,
     /// Divides the files in a folder into subfolders by time.
     #[cfg(feature = "s3")]
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub partition: Option<crate::Partition>,
     /// The format of the files.
     #[serde(flatten)]
@@ -92,6 +98,11 @@ impl FileSinkOptions {
 
 impl SinkConnector for FileSinkOptions {
     const TYPE: &'static str = "file";
+
+    fn facts(&self) -> SinkFacts {
+        let path = self.path.to_string_lossy();
+        SinkFacts { stages: true, rolls_files: path.ends_with('/'), ..SinkFacts::appending_to(path) }
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let (path, is_folder) = (self.path.to_string_lossy(), self.is_folder());

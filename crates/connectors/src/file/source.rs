@@ -25,6 +25,7 @@ use super::tail::Shared;
 use super::{listing, option_error};
 use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector, field_names, first_error};
+use crate::facts::SourceFacts;
 
 /// Reads records from local files.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -33,9 +34,11 @@ use crate::connector::{OptionError, SourceConnector, field_names, first_error};
 #[non_exhaustive]
 pub struct FileSourceOptions {
     /// A file, a folder, or a pattern such as `logs/**/*.jsonl`.
+    #[schemars(extend("x-role" = "target"))]
     pub path: PathBuf,
     /// Whether to keep reading as files grow, rotate and appear.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub follow: bool,
     /// The action when a file is lost before it is read to its end. Unless a pipeline file sets it, `Fail` applies only
     /// to some losses.
@@ -43,9 +46,11 @@ pub struct FileSourceOptions {
     pub on_loss: OnLoss,
     /// The action when a file is lost before it is read to its end. The default depends on the kind of loss.
     #[serde(default, rename = "on_loss")]
+    #[schemars(extend("x-role" = "tuning"))]
     chosen_on_loss: Option<OnLoss>,
     /// With `debezium-json`: the columns that identify a row of the table.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The format of the files.
     #[serde(flatten)]
@@ -119,6 +124,10 @@ impl FileSourceOptions {
 
 impl SourceConnector for FileSourceOptions {
     const TYPE: &'static str = "file";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(&self.path.to_string_lossy())
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let columns = self.decode.for_path(&self.path).check_for(SourceOptions::stream().keyed_by(&self.key));

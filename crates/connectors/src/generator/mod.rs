@@ -15,11 +15,16 @@ use squall_formats::Pushdown;
 
 use self::rules::{Position, Rules};
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::{History, SourceFacts};
 
 const MAX_BATCH: f64 = 1024.0;
 
 impl SourceConnector for GeneratorOptions {
     const TYPE: &'static str = "generator";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts { side_read: Some(&[]), ..SourceFacts::new(History::Rewinds) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         compile::compile(self).map(|(_, columns)| columns)

@@ -15,12 +15,15 @@ pub struct GeneratorOptions {
     /// The name and rule of each field.
     #[serde(deserialize_with = "in_order")]
     #[schemars(with = "BTreeMap<String, GeneratedField>")]
+    #[schemars(extend("x-role" = "shape", "x-template" = true))]
     pub fields: Vec<(String, GeneratedField)>,
     /// The number of rows. Without it, the generator never ends.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub count: Option<u64>,
     /// The seed. The same seed gives the same rows.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub seed: u64,
 }
 

@@ -24,6 +24,7 @@ use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request, refus
 use super::template::text;
 use crate::columns::{check_fields, find_column};
 use crate::connector::{OptionError, SinkConnector};
+use crate::facts::{SinkFacts, Writes};
 
 /// The time after which Alertmanager resolves an alert that it no longer hears of.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
@@ -45,6 +46,7 @@ pub struct AlertmanagerOptions {
     /// The interval at which firing and recently resolved alerts are sent again. Defaults to `"1m"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub resend_every: Option<Duration>,
 }
 
@@ -57,6 +59,10 @@ impl AlertmanagerOptions {
 
 impl SinkConnector for AlertmanagerOptions {
     const TYPE: &'static str = "alertmanager";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts::new(Writes::Once)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let is_too_short = self.resend_every.is_some_and(|every| every < Duration::from_secs(1));

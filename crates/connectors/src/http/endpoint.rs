@@ -35,15 +35,19 @@ const MAX_CHECKED_RESPONSE: usize = 32 << 20;
 #[non_exhaustive]
 pub struct EndpointOptions {
     /// An `http` or `https` URL. A user and password in it are sent with basic authentication.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// More request headers, such as `{ Authorization = { env = "SQUALL_SECRET_TOKEN" } }`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub headers: BTreeMap<String, Secret>,
     /// A PEM file with the certificate authorities to trust. Defaults to the system's.
+    #[schemars(extend("x-role" = "connection"))]
     pub ca_file: Option<PathBuf>,
     /// The longest time for which a request may make no progress. Defaults to `"30s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub timeout: Option<Duration>,
 }
 

@@ -21,6 +21,7 @@ use super::response::ResponseCheck;
 use super::template::{Template, is_json_lines};
 use crate::columns::{check_fields, find_column};
 use crate::connector::{DeclaredSink, OptionError, SinkConnector};
+use crate::facts::{SinkFacts, Writes};
 use crate::file::option_error;
 
 const DEFAULT_BATCH: usize = 500;
@@ -41,27 +42,37 @@ pub struct HttpSinkOptions {
     pub endpoint: EndpointOptions,
     /// The request method. Defaults to `POST`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub method: HttpMethod,
     /// A template for the body of one row, in which `{{ NAME }}` is a column.
+    #[schemars(extend("x-role" = "shape", "x-template" = true))]
     pub body: Option<String>,
     /// The `Content-Type` header, which also selects the escaping in `body`. Defaults to JSON, or to JSON lines.
+    #[schemars(extend("x-role" = "tuning"))]
     pub content_type: Option<String>,
     /// Whether `&`, `<` and `>` in the values of `body` become entities. Slack needs this to show them as text.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub escape_markup: bool,
     /// Without `body`: the form of a batch of rows. Defaults to `array`.
+    #[schemars(extend("x-role" = "shape"))]
     pub format: Option<BatchFormat>,
     /// The most rows in one request. Defaults to 500, or to 1 with `body` or `idempotency_key`.
+    #[schemars(extend("x-role" = "tuning"))]
     pub batch_size: Option<usize>,
     /// The columns from which the `Idempotency-Key` header is derived. Each row then gets its own request.
+    #[schemars(extend("x-role" = "tuning"))]
     pub idempotency_key: Option<Vec<String>>,
     /// The longest time for which rows are held while the server refuses every row. Defaults to `"15m"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_hold: Option<Duration>,
     /// The values that the JSON of a 2xx response must have, such as `{ ok = true }`.
+    #[schemars(extend("x-role" = "tuning"))]
     pub expect: Option<serde_json::Map<String, serde_json::Value>>,
     /// The path of each row's own status in the JSON of a 2xx response, such as `items.*.*.status`.
+    #[schemars(extend("x-role" = "tuning"))]
     pub item_status: Option<String>,
 }
 
@@ -153,6 +164,11 @@ impl HttpSinkOptions {
 
 impl SinkConnector for HttpSinkOptions {
     const TYPE: &'static str = "http";
+
+    fn facts(&self) -> SinkFacts {
+        // The URL may hold a secret, so it is not a target.
+        SinkFacts::new(Writes::Appends)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         self.endpoint.check().into_iter().chain(self.plan(input).err()).collect()

@@ -16,6 +16,7 @@ use squall::{Column, Rewind, Secret, SourceSettings, SpoutDeclarer, TopologyBuil
 use squall_formats::{DecodeOptions, Decoder, Format, Pushdown, Size};
 
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::{History, SourceFacts, Start};
 use crate::file::option_error;
 
 const MAX_PENDING: Size = Size(1 << 30);
@@ -25,19 +26,25 @@ const MAX_PENDING: Size = Size(1 << 30);
 #[non_exhaustive]
 pub struct IngestOptions {
     /// The IP address and port to listen on, such as `"0.0.0.0:8080"`. With port 0, the system chooses a free one.
+    #[schemars(extend("x-role" = "connection"))]
     pub listen: String,
     /// The bearer token that requests must have. It is required unless `listen` is a loopback address.
+    #[schemars(extend("x-role" = "connection"))]
     pub token: Option<Secret>,
     /// Accepts requests without a token on any address.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub allow_anonymous: bool,
     /// Enables HTTPS, with the PEM files `cert_file` and `key_file`.
+    #[schemars(extend("x-role" = "connection"))]
     pub tls: Option<ServerTls>,
     /// The largest request body, before and after decompression.
     #[serde(default = "default_max_body_size")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_body_size: Size,
     /// The total size of the requests that may wait for an answer. Further requests get status 429.
     #[serde(default = "default_max_pending_size")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_pending_size: Size,
     /// The fields of the records.
     #[serde(flatten)]
@@ -91,6 +98,10 @@ impl IngestOptions {
 
 impl SourceConnector for IngestOptions {
     const TYPE: &'static str = "http";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts { start: Start::Latest, ..SourceFacts::new(History::Acked) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = Vec::from_iter(self.address().err());

@@ -53,15 +53,20 @@ const RESERVED: &[(&[&str], &str)] = &[
 #[non_exhaustive]
 pub struct ClientOptions {
     /// The bootstrap brokers, as `HOST:PORT` separated by commas.
+    #[schemars(extend("x-role" = "connection"))]
     pub brokers: String,
     /// The topic.
+    #[schemars(extend("x-role" = "target"))]
     pub topic: String,
     /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    #[schemars(extend("x-role" = "connection"))]
     pub tls: Option<Tls>,
     /// Enables SASL authentication.
+    #[schemars(extend("x-role" = "connection"))]
     pub sasl: Option<Sasl>,
     /// Further librdkafka properties, such as `{ "client.rack" = "eu-1" }`. A value may be a secret.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub properties: BTreeMap<String, Property>,
 }
 

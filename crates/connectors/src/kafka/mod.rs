@@ -1,6 +1,7 @@
 //! A source that reads a Kafka topic, and a sink that writes one. Both use librdkafka.
 
 mod client;
+mod facts;
 mod link;
 mod oauth;
 pub(crate) mod sample;

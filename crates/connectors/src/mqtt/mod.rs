@@ -1,6 +1,7 @@
 //! A source that subscribes to MQTT topics, and a sink that publishes to them. Both speak MQTT 3.1.1 and 5.
 
 mod connection;
+mod facts;
 mod packet;
 mod sink;
 mod source;
@@ -24,15 +25,20 @@ const MAX_TOPIC: usize = u16::MAX as usize;
 #[non_exhaustive]
 pub struct ClientOptions {
     /// The broker, as `HOST:PORT`.
+    #[schemars(extend("x-role" = "connection"))]
     pub broker: String,
     /// The version of MQTT.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub protocol: Protocol,
     /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    #[schemars(extend("x-role" = "connection"))]
     pub tls: Option<Tls>,
     /// The user name.
+    #[schemars(extend("x-role" = "connection"))]
     pub username: Option<Secret>,
     /// The password.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
 }
 

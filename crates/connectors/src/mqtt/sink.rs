@@ -14,6 +14,7 @@ use super::packet::{Accepted, Incoming, Outgoing, PacketId, Verdict, too_large, 
 use super::{ClientOptions, MAX_TOPIC, is_allowed};
 use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
 use crate::connector::{Commits, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 use crate::outage::Fault;
 
 /// The most messages that await the broker's answer. Their answers fit in the socket's buffer.
@@ -32,20 +33,26 @@ pub struct MqttSinkOptions {
     #[serde(flatten)]
     pub encode: EncodeOptions,
     /// The topic.
+    #[schemars(extend("x-role" = "target"))]
     pub topic: String,
     /// The columns whose values are appended to `topic`, each as one level.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The columns of the message. The default is all.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub value: Vec<String>,
     /// Makes the broker keep each topic's last message for future subscribers.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub retain: bool,
     /// The client ID of the first task. The others append `-1`, `-2` and so on. The default is random.
+    #[schemars(extend("x-role" = "connection"))]
     pub client_id: Option<String>,
     /// The size of a packet above which its row is rejected. It must not exceed the limit of an MQTT 3.1.1 broker.
     #[serde(default = "default_max_packet_size")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_packet_size: Size,
 }
 
@@ -90,6 +97,10 @@ fn is_level(text: &str) -> bool {
 
 impl SinkConnector for MqttSinkOptions {
     const TYPE: &'static str = "mqtt";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts::appending_to(&self.topic)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         self.publisher(input).err().unwrap_or_default()

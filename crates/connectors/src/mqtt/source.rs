@@ -19,6 +19,7 @@ use super::{ClientOptions, MAX_TOPIC, Protocol, is_allowed};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, Columns, IDLE, Session, Task, add_source};
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::SourceFacts;
 use crate::outage::Fault;
 
 const DEFAULT_SESSION_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -40,24 +41,32 @@ pub struct MqttSourceOptions {
     #[serde(flatten)]
     pub decode: DecodeOptions,
     /// The registry's `url`, and optionally `username`, `password`, `ca_file`, `subject` and `count_map_entries`.
+    #[schemars(extend("x-role" = "connection"))]
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// For Debezium's events: the columns that identify a row of the table.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The topic filters, such as `["plant/+/temp"]`.
+    #[schemars(extend("x-role" = "target"))]
     pub topics: Vec<String>,
     /// The name of the session that keeps messages while the source is down. No other client may use it.
+    #[schemars(extend("x-role" = "target"))]
     pub client_id: String,
     /// The time for which an MQTT 5 broker keeps the session of a source that is down. Defaults to `"7d"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub session_expiry: Option<Duration>,
     /// The action when the broker has lost the session and its messages.
     #[serde(default = "crate::broker::skip")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// Adds a `text` column that holds the message's topic.
+    #[schemars(extend("x-role" = "shape"))]
     pub topic_column: Option<String>,
     /// Adds a `timestamp` column that holds the time at which the source received the message.
+    #[schemars(extend("x-role" = "shape"))]
     pub timestamp_column: Option<String>,
 }
 
@@ -98,6 +107,10 @@ impl MqttSourceOptions {
 
 impl SourceConnector for MqttSourceOptions {
     const TYPE: &'static str = "mqtt";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(self)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check(Some(&self.client_id));

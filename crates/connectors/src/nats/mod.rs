@@ -1,6 +1,7 @@
 //! A source and a sink for NATS, with or without JetStream.
 
 mod delivery;
+mod facts;
 mod jetstream;
 mod link;
 mod note;
@@ -29,18 +30,25 @@ const MAX_SUBJECT: usize = 2_048;
 #[non_exhaustive]
 pub struct ClientOptions {
     /// The servers, as `HOST:PORT` separated by commas.
+    #[schemars(extend("x-role" = "connection"))]
     pub servers: String,
     /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    #[schemars(extend("x-role" = "connection"))]
     pub tls: Option<Tls>,
     /// The user name.
+    #[schemars(extend("x-role" = "connection"))]
     pub username: Option<Secret>,
     /// The password.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
     /// An authentication token.
+    #[schemars(extend("x-role" = "connection"))]
     pub token: Option<Secret>,
     /// The seed of a user's NKey.
+    #[schemars(extend("x-role" = "connection"))]
     pub nkey: Option<Secret>,
     /// The content of a credentials file, such as `{ file = "/run/secrets/user.creds" }`.
+    #[schemars(extend("x-role" = "connection"))]
     pub credentials: Option<Secret>,
 }
 

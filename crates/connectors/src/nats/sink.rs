@@ -18,6 +18,7 @@ use super::link::{Link, closed, failed};
 use super::{ClientOptions, MAX_SUBJECT, is_token};
 use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
 use crate::connector::{Commits, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 use crate::outage::Fault;
 
 /// The size of the header block with a message's ID. It counts towards the server's limit.
@@ -34,15 +35,19 @@ pub struct NatsSinkOptions {
     #[serde(flatten)]
     pub encode: EncodeOptions,
     /// The subject.
+    #[schemars(extend("x-role" = "target"))]
     pub subject: String,
     /// The columns whose values are appended to `subject`, each as one token.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The columns of the message. The default is all.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub value: Vec<String>,
     /// Waits until a JetStream stream has stored each message. With `false`, the sink uses core NATS.
     #[serde(default = "enabled")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub jetstream: bool,
 }
 
@@ -76,6 +81,10 @@ impl NatsSinkOptions {
 
 impl SinkConnector for NatsSinkOptions {
     const TYPE: &'static str = "nats";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts::appending_to(&self.subject)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         self.publisher(input).err().unwrap_or_default()

@@ -14,6 +14,7 @@ use super::{ClientOptions, MAX_SUBJECT, is_token};
 use crate::OnLoss;
 use crate::broker::{Columns, add_source};
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::SourceFacts;
 
 /// Reads a JetStream stream, or subscribes to a subject of core NATS. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -26,34 +27,46 @@ pub struct NatsSourceOptions {
     #[serde(flatten)]
     pub decode: DecodeOptions,
     /// The registry's `url`, and optionally `username`, `password`, `ca_file`, `subject` and `count_map_entries`.
+    #[schemars(extend("x-role" = "connection"))]
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// For Debezium's events: the columns that identify a row of the table.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The JetStream stream. Without it, the source uses core NATS, which loses messages while the source is down.
+    #[schemars(extend("x-role" = "target"))]
     pub stream: Option<String>,
     /// The stream's durable pull consumer, which is created if it does not exist. Required with `stream`.
+    #[schemars(extend("x-role" = "target"))]
     pub consumer: Option<String>,
     /// The subject, which may have wildcards. Required without `stream`.
+    #[schemars(extend("x-role" = "target"))]
     pub subject: Option<String>,
     /// The first message that a new consumer reads. Defaults to `earliest`.
+    #[schemars(extend("x-role" = "initial"))]
     pub start: Option<Start>,
     /// Replaces `start` with a time, or an age such as `"24h"`.
     #[serde(default, deserialize_with = "crate::start::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "initial"))]
     pub start_at: Option<Past>,
     /// The time after which a new consumer redelivers the messages of a task that has died. Defaults to `"10s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "initial"))]
     pub ack_wait: Option<Duration>,
     /// A queue group of core NATS, whose members share the messages. Without it, the source has one task.
+    #[schemars(extend("x-role" = "tuning"))]
     pub queue_group: Option<String>,
     /// The action when messages were removed or dropped before they were read, or the consumer was deleted.
     #[serde(default = "crate::broker::skip")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// Adds a `text` column that holds the message's subject.
+    #[schemars(extend("x-role" = "shape"))]
     pub subject_column: Option<String>,
     /// Adds a `timestamp` column that holds the time at which the stream stored the message, or the source received it.
+    #[schemars(extend("x-role" = "shape"))]
     pub timestamp_column: Option<String>,
 }
 
@@ -109,6 +122,10 @@ fn is_filter(subject: &str) -> bool {
 
 impl SourceConnector for NatsSourceOptions {
     const TYPE: &'static str = "nats";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(self)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check();

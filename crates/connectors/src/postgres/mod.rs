@@ -18,6 +18,7 @@ mod conninfo;
 mod constraints;
 mod destination;
 mod encode;
+mod facts;
 mod fault;
 mod fence;
 mod group;

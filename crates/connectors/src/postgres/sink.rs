@@ -12,6 +12,7 @@ use super::task::PostgresSink;
 use super::{check_url, names};
 use crate::columns::find_column;
 use crate::connector::{Commits, DeclaredSink, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 
 /// A local run waits this long for the table's constraints before it starts.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,20 +22,26 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 #[non_exhaustive]
 pub struct PostgresSinkOptions {
     /// The connection URL: `postgres://USER:PASSWORD@HOST:5432/DATABASE?sslmode=verify-full`.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// The password, if it is not in the URL.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
     /// An existing table, as `TABLE` or `SCHEMA.TABLE`. Names are case-sensitive.
+    #[schemars(extend("x-role" = "target"))]
     pub table: String,
     /// The columns of a unique index. With a key, a row replaces the one with the same key; without, it is appended.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// Replaces the character NUL in text with U+FFFD, instead of rejecting the row.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub replace_nul: bool,
     /// With checkpoints, commits rows after each checkpoint, exactly once. With `false`, rows are committed at once,
     /// and a rollback writes them again.
     #[serde(default = "crate::marker::enabled")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub exactly_once: bool,
 }
 
@@ -66,6 +73,10 @@ impl PostgresSinkOptions {
 
 impl SinkConnector for PostgresSinkOptions {
     const TYPE: &'static str = "postgres";
+
+    fn facts(&self) -> SinkFacts {
+        super::facts::sink(self)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let mut errors = Vec::from_iter(check_url(&self.url).err());

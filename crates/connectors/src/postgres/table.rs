@@ -26,14 +26,19 @@ const EPOCH_MICROS: i64 = 946_684_800_000_000;
 #[non_exhaustive]
 pub struct PostgresTableOptions {
     /// The connection URL, as for the sink.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// The password, if it is not in the URL.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
     /// The table or view, as `TABLE` or `SCHEMA.TABLE`. Set either this or `query`.
+    #[schemars(extend("x-role" = "target"))]
     pub table: Option<String>,
     /// A `SELECT` statement, which runs in a read-only transaction.
+    #[schemars(extend("x-role" = "target"))]
     pub query: Option<String>,
     /// The names and types of the columns to read.
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
 }
 

@@ -3,6 +3,7 @@
 mod command;
 mod consumer;
 mod head;
+mod facts;
 mod info;
 mod marks;
 mod owners;
@@ -35,15 +36,20 @@ use crate::tls::pem;
 #[non_exhaustive]
 pub struct ClientOptions {
     /// The server, as `HOST:PORT`.
+    #[schemars(extend("x-role" = "connection"))]
     pub server: String,
     /// The number of the database.
     #[serde(default)]
+    #[schemars(extend("x-role" = "target"))]
     pub database: u16,
     /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    #[schemars(extend("x-role" = "connection"))]
     pub tls: Option<Tls>,
     /// The user name. The default is the user `default`.
+    #[schemars(extend("x-role" = "connection"))]
     pub username: Option<Secret>,
     /// The password.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
 }
 

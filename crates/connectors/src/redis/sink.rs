@@ -14,6 +14,7 @@ use super::command::Commands;
 use super::{ClientOptions, failed, refused, stale};
 use crate::broker::{Delivery, Outcome, Publisher, Watch, add_sink};
 use crate::connector::{Commits, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 use crate::outage::Fault;
 
 /// Writes rows to a Redis stream, to hashes or to sorted sets. Set one of `stream`, `hash` and `sorted_set`.
@@ -27,28 +28,38 @@ pub struct RedisSinkOptions {
     #[serde(flatten)]
     pub encode: EncodeOptions,
     /// Adds each row as an entry to the stream with this key.
+    #[schemars(extend("x-role" = "target"))]
     pub stream: Option<String>,
     /// Writes each row's columns to the hash with this key.
+    #[schemars(extend("x-role" = "target"))]
     pub hash: Option<String>,
     /// Sets the score of each row's member in the sorted set with this key.
+    #[schemars(extend("x-role" = "target"))]
     pub sorted_set: Option<String>,
     /// The columns whose values are appended to the key, each after a `:`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The columns of an entry or a hash. The default is all.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub value: Vec<String>,
     /// Writes these columns as one field with this name, in `format`. By default, each column is a field.
+    #[schemars(extend("x-role" = "shape"))]
     pub payload_field: Option<String>,
     /// Trims a stream to about this many entries, even if they have not been read.
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_len: Option<u64>,
     /// The column that holds the member of a sorted set.
+    #[schemars(extend("x-role" = "shape"))]
     pub member: Option<String>,
     /// The `int` or `float` column that holds the member's score. Null removes the member.
+    #[schemars(extend("x-role" = "shape"))]
     pub score: Option<String>,
     /// Makes a key expire this long after its last write.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub ttl: Option<Duration>,
 }
 
@@ -74,6 +85,10 @@ impl RedisSinkOptions {
 
 impl SinkConnector for RedisSinkOptions {
     const TYPE: &'static str = "redis";
+
+    fn facts(&self) -> SinkFacts {
+        super::facts::sink(self)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let mut errors = self.client.check();

@@ -13,6 +13,7 @@ use super::consumer::Consumer;
 use crate::OnLoss;
 use crate::broker::{Columns, add_source};
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::SourceFacts;
 
 /// Reads a Redis stream as a consumer group. Each entry is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -25,33 +26,44 @@ pub struct RedisSourceOptions {
     #[serde(flatten)]
     pub decode: DecodeOptions,
     /// The registry's `url`, and optionally `username`, `password`, `ca_file`, `subject` and `count_map_entries`.
+    #[schemars(extend("x-role" = "connection"))]
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// For Debezium's events: the columns that identify a row of the table.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The key of the stream.
+    #[schemars(extend("x-role" = "target"))]
     pub stream: String,
     /// The consumer group, which is created if it does not exist. No other source may use it.
+    #[schemars(extend("x-role" = "target"))]
     pub group: String,
     /// The first entry that a new group reads.
     #[serde(default)]
+    #[schemars(extend("x-role" = "initial"))]
     pub start: Start,
     /// Replaces `start` with a time, or an age such as `"24h"`.
     #[serde(default, deserialize_with = "crate::start::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "initial"))]
     pub start_at: Option<Past>,
     /// The field of an entry that holds the record, in `format`. By default, the entry's fields are the record's.
+    #[schemars(extend("x-role" = "shape"))]
     pub payload_field: Option<String>,
     /// The time after which a task takes over the entries of a consumer that has stopped. Defaults to `"10s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub claim_after: Option<Duration>,
     /// The action when entries were trimmed before they were read, or the stream or the group was deleted.
     #[serde(default = "crate::broker::skip")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// Adds a `text` column that holds the entry's ID.
+    #[schemars(extend("x-role" = "shape"))]
     pub id_column: Option<String>,
     /// Adds a `timestamp` column that holds the time in the entry's ID.
+    #[schemars(extend("x-role" = "shape"))]
     pub timestamp_column: Option<String>,
 }
 
@@ -106,6 +118,10 @@ impl RedisSourceOptions {
 
 impl SourceConnector for RedisSourceOptions {
     const TYPE: &'static str = "redis";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(self)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check();

@@ -24,19 +24,26 @@ const BAD_CONNECTION: [&str; 2] = ["incorrectly configured region", "invalid pee
 #[non_exhaustive]
 pub struct Bucket {
     /// The address of an S3-compatible service. The default is Amazon S3.
+    #[schemars(extend("x-role" = "connection"))]
     pub endpoint: Option<String>,
     /// The bucket's region. The default is `us-east-1`.
+    #[schemars(extend("x-role" = "connection"))]
     pub region: Option<String>,
     /// The ID of the access key.
+    #[schemars(extend("x-role" = "connection"))]
     pub access_key_id: Option<Secret>,
     /// The secret of the access key.
+    #[schemars(extend("x-role" = "connection"))]
     pub secret_access_key: Option<Secret>,
     /// The session token of a temporary access key.
+    #[schemars(extend("x-role" = "connection"))]
     pub session_token: Option<Secret>,
     /// Whether to use the role of the machine or container. This contacts the cloud's metadata service.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub instance_credentials: bool,
     /// A PEM file of the certificate authorities to trust, instead of the system's.
+    #[schemars(extend("x-role" = "connection"))]
     pub ca_file: Option<PathBuf>,
 }
 

@@ -17,6 +17,7 @@ use squall_formats::{DecodeOptions, EncodeOptions, Pushdown, Size};
 use self::client::Connection;
 use self::origin::Selection;
 use crate::connector::{Commits, OptionError, SinkConnector, SourceConnector};
+use crate::facts::{SinkFacts, SourceFacts};
 use crate::file::losses::LossOption;
 use crate::object::{SinkSettings, SourceFactory, check_decoding};
 use crate::{OnLoss, Partition};
@@ -31,16 +32,19 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[non_exhaustive]
 pub struct S3SourceOptions {
     /// An object, a prefix, or a pattern such as `s3://BUCKET/logs/**/*.parquet`.
+    #[schemars(extend("x-role" = "target"))]
     pub url: String,
     /// The service and the credentials.
     #[serde(flatten)]
     pub bucket: Bucket,
     /// Whether to keep reading new objects.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub follow: bool,
     /// The time between listings with `follow`. The default is `10s`.
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub poll_interval: Option<Duration>,
     /// The action when an object is lost before it is read to its end. Unless a pipeline file sets it, `Fail` applies only
     /// to some losses.
@@ -48,6 +52,7 @@ pub struct S3SourceOptions {
     pub on_loss: OnLoss,
     /// The action when an object is lost before it is read to its end. The default depends on the kind of loss.
     #[serde(default, rename = "on_loss")]
+    #[schemars(extend("x-role" = "tuning"))]
     chosen_on_loss: Option<OnLoss>,
     /// The format of the objects.
     #[serde(flatten)]
@@ -93,6 +98,10 @@ impl S3SourceOptions {
 impl SourceConnector for S3SourceOptions {
     const TYPE: &'static str = "s3";
 
+    fn facts(&self) -> SourceFacts {
+        crate::file::facts::source(&self.url)
+    }
+
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let interval = match self.poll_interval {
             Some(_) if !self.follow => Some("`poll_interval` needs `follow = true`"),
@@ -132,19 +141,23 @@ impl SourceConnector for S3SourceOptions {
 #[non_exhaustive]
 pub struct S3SinkOptions {
     /// The bucket and prefix, as `s3://BUCKET/PREFIX/`.
+    #[schemars(extend("x-role" = "target"))]
     pub url: String,
     /// The service and the credentials.
     #[serde(flatten)]
     pub bucket: Bucket,
     /// Divides the objects into folders by time.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub partition: Option<Partition>,
     /// The size of a task's rows, before compression, at which its objects are written. The default is `128MiB`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub roll_size: Option<Size>,
     /// The age of a task's oldest row at which its objects are written. The default is `5m`.
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub roll_interval: Option<Duration>,
     /// The format of the objects.
     #[serde(flatten)]
@@ -165,6 +178,10 @@ impl S3SinkOptions {
 
 impl SinkConnector for S3SinkOptions {
     const TYPE: &'static str = "s3";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts { stages: true, rolls_files: true, ..SinkFacts::appending_to(&self.url) }
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let not_a_prefix =

@@ -17,6 +17,7 @@ use self::parser::Parser;
 use self::sequence::{Evidence, Gap, Sequence};
 use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::{History, SourceFacts, Start};
 use crate::http::endpoint::{MAX_WAIT, root_cause};
 use crate::loss::Losses;
 use crate::outage::Fault;
@@ -30,19 +31,24 @@ const MEDIA_TYPE: &str = "text/event-stream";
 #[non_exhaustive]
 pub struct SseOptions {
     /// An `http` or `https` URL. A user and password in it are sent with basic authentication.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// The event types to read. An event without a type has the type `message`. The default is all types.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub events: Vec<String>,
     /// Declares that every event has an ID, and that the server sends exactly the events after `Last-Event-ID`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub replayable: bool,
     /// The action when consecutive event IDs have a gap between two connections.
     #[serde(default = "skip")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// Connects again if nothing has arrived for this long. Set it above the interval of the server's heartbeats.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub idle_timeout: Option<Duration>,
     /// The credentials and the time limit.
     #[serde(flatten)]
@@ -70,6 +76,11 @@ impl SseOptions {
 
 impl SourceConnector for SseOptions {
     const TYPE: &'static str = "sse";
+
+    fn facts(&self) -> SourceFacts {
+        let history = if self.replayable { History::Rewinds } else { History::Live };
+        SourceFacts { start: Start::Latest, side_read: Some(&[]), ..SourceFacts::new(history) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.target().check();

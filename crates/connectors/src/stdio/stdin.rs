@@ -13,6 +13,7 @@ use squall::{
 use squall_formats::{DecodeOptions, Decoder, Pushdown, Reader, Step};
 
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::{History, SourceFacts};
 use crate::file::feed::{Event, Feed, Sender};
 use crate::file::option_error;
 
@@ -58,6 +59,10 @@ impl StdinOptions {
 
 impl SourceConnector for StdinOptions {
     const TYPE: &'static str = "stdin";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts { is_stdio: true, side_read: Some(&[]), ..SourceFacts::new(History::Live) }
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.decode.check().map_err(|errors| errors.into_iter().map(option_error).collect())

@@ -10,6 +10,7 @@ use squall::{Batching, BoltDeclarer, Column, CommitId, OnError, Rejects, Rows, S
 use squall_formats::{EncodeOptions, Encoder};
 
 use crate::connector::{OptionError, SinkConnector};
+use crate::facts::{SinkFacts, Writes};
 use crate::file::option_error;
 
 static PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
@@ -32,6 +33,10 @@ pub struct StdoutOptions {
 
 impl SinkConnector for StdoutOptions {
     const TYPE: &'static str = "stdout";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts { is_stdio: true, ..SinkFacts::new(Writes::Appends) }
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         Encoder::new(&self.encode, input).err().map(option_error).into_iter().collect()

@@ -28,12 +28,15 @@ pub(crate) type Schemes = [&'static str; 2];
 pub struct ConnectionOptions {
     /// More request headers, such as `{ Authorization = { env = "SQUALL_SECRET_TOKEN" } }`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "connection"))]
     pub headers: BTreeMap<String, Secret>,
     /// A PEM file with the certificate authorities to trust. Defaults to the system's.
+    #[schemars(extend("x-role" = "connection"))]
     pub ca_file: Option<PathBuf>,
     /// The time that the server has to answer. Defaults to `"10s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub timeout: Option<Duration>,
 }
 

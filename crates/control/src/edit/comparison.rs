@@ -129,7 +129,7 @@ impl<'a> Comparison<'a> {
         };
         let (equal, different): (Vec<_>, Vec<_>) = others.filter(|other| node.has_target_of(other)).partition(is_equal);
 
-        if equal.is_empty() && node.target.is_some() { different } else { equal }
+        if equal.is_empty() && node.has_target() { different } else { equal }
     }
 
     fn has_definition_of(&self, node: &Node, old: &Node) -> bool {

@@ -5,10 +5,12 @@
 //! a savepoint all call it. Whether a bolt's state fits its new query is checked separately, from its layout.
 
 mod comparison;
+mod facts;
 mod names;
 mod plan;
 mod rebuild;
 mod refusal;
+mod released;
 mod rules;
 
 use squall_types::Timestamp;
@@ -16,6 +18,7 @@ use squall_types::topology::rebuild::{DELETE_STALE, Mode, PART, Rebuild};
 use squall_types::topology::settings;
 
 use self::comparison::Comparison;
+pub use self::facts::{Facts, History, Initial, Position, Repeat, Replay, Start};
 pub use self::names::Assignment;
 use self::plan::MAX_PLAN_SIZE;
 pub use self::plan::{Node, Output, PLAN, Plan, Role};
@@ -57,6 +60,8 @@ pub struct Review {
     pub from_now_on: Vec<String>,
     /// Whether the plans differ at most in their names.
     pub is_unchanged: bool,
+    /// Whether the plans differ at most in placement, connections and initial options. Secrets are not compared.
+    pub has_same_options: bool,
     /// Whether the edit starts a rebuild.
     pub rebuilds: bool,
     /// The sinks that delete the keys which their complete result lacks.
@@ -116,6 +121,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
         reset,
         from_now_on,
         is_unchanged,
+        has_same_options: is_unchanged && old.options.is_some() && old.options == new.options,
         rebuilds: choices.rebuild,
         replaces: choices.version,
         deletes_stale,

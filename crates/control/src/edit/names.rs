@@ -10,6 +10,7 @@ use squall_types::topology::rebuild::{DELETE_STALE, Mode, PART, Part, REBUILD};
 use squall_types::topology::settings::{SAME_STATE, STORED_NAME, WRITE_AFTER_CHECKPOINT};
 
 use super::comparison::Comparison;
+use super::facts::History;
 use super::plan::{Node, PLAN, Plan, Role, split_name};
 
 /// A setting that a review gives to a topology.
@@ -50,11 +51,10 @@ pub(super) fn assign(comparison: &Comparison<'_>, version: u64) -> Plan {
 
 /// Returns `true` if the positions of `old` mean nothing to the source `node`.
 ///
-/// A position in a file or object has that file's name. Keeping it lets a wider pattern skip what was read. A sink always
-/// keeps its name, so that it commits the staged output to a corrected target.
+/// A sink always keeps its name, so that it commits the staged output to a corrected target.
 fn loses_positions(node: &Node, old: &Node) -> bool {
-    let names_splits = node.kind == old.kind && matches!(node.kind.as_str(), "file" | "s3") && node.reader.is_none();
-    node.role == Role::Source && !node.has_target_of(old) && !names_splits
+    let keeps_positions = node.kind == old.kind && node.facts.keeps_positions && node.reader.is_none();
+    node.role == Role::Source && !node.has_target_of(old) && !keeps_positions
 }
 
 /// Lists the parts whose state has another version only because the version is a hash that covers an input's name.
@@ -103,7 +103,7 @@ fn rebuild_part(nodes: &BTreeMap<&str, &Node>, id: &str) -> Option<Part> {
     Some(Part {
         mode,
         before: before.filter(|_| matches!(mode, Mode::Compute | Mode::Replay)),
-        has_snapshot: node.kind == super::rebuild::CDC,
+        has_snapshot: node.facts.history == History::Snapshot,
         watermark: None,
     })
 }

@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall_types::setting::Setting;
 use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput};
 use squall_types::topology::settings;
+
+use super::facts::{Facts, Start, is_default};
+use super::released;
 
 /// The topology setting that holds a pipeline's [`Plan`].
 pub const PLAN: Setting<Plan> = Setting::new(settings::PLAN.key());
@@ -18,7 +21,7 @@ pub(super) const MAX_PLAN_SIZE: usize = 4_096;
 
 /// The components of a pipeline file, and the streams between them. It holds no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Plan {
     /// Whether the state is saved in checkpoints.
     pub has_checkpoints: bool,
@@ -36,6 +39,30 @@ pub struct Plan {
     /// Describes the results that a later revision would correct.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outdated: Vec<String>,
+    /// Whether the connectors have stated their facts. Otherwise those are supplied when the plan is read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_facts: bool,
+    /// A hash of all options that can affect the results, apart from secrets. Release 0.4 recorded none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: Option<String>,
+}
+
+impl Serialize for Plan {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Plan {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut plan = Self::deserialize(deserializer)?;
+        if !plan.has_facts {
+            for node in &mut plan.nodes {
+                node.supply_facts(plan.has_checkpoints);
+            }
+        }
+        Ok(plan)
+    }
 }
 
 /// The section of the file that declares a component.
@@ -125,6 +152,9 @@ pub struct Node {
     /// The way in which a sink writes.
     #[serde(skip_serializing_if = "is_default")]
     pub sink: SinkOutput,
+    /// The facts of a source or sink.
+    #[serde(skip_serializing_if = "is_default")]
+    pub facts: Facts,
     /// Its part in the plan's rebuild. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: Option<Mode>,
@@ -145,35 +175,50 @@ pub struct Node {
     pub reset: u64,
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
-
 /// Splits the name of a stream or a runtime component into its node's name and a suffix: `x` and `.late` for `x.late`.
 pub(super) fn split_name(name: &str) -> (&str, &str) {
     name.split_at(name.find('.').unwrap_or(name.len()))
 }
 
 impl Node {
+    /// Completes a node that release 0.4 has written.
+    fn supply_facts(&mut self, has_checkpoints: bool) {
+        self.facts = match self.role {
+            Role::Source => released::source(&self.kind, self.target.as_deref(), self.reads_history),
+            Role::Sink => released::sink(&self.kind, has_checkpoints.then_some(self.sink.writes)),
+            Role::Bolt | Role::View => Facts::default(),
+        };
+        self.reads_history &= self.facts.initial.start != Some(Start::Latest);
+    }
+
     /// Returns the start of the stored names of the node's parts.
     pub(super) fn base_name(&self) -> &str {
         self.stored_as.as_deref().unwrap_or(&self.name)
     }
 
-    /// Returns `true` if both nodes read or write the same place, or have none.
-    pub(super) fn has_target_of(&self, other: &Self) -> bool {
-        let databases = self.database.as_ref().zip(other.database.as_ref());
-        let is_connector = matches!(self.role, Role::Source | Role::Sink);
+    /// Returns `true` if the node is identified by the data that it reads or writes.
+    pub(super) fn has_target(&self) -> bool {
+        self.target.is_some() || self.facts.selects.is_some()
+    }
 
-        !is_connector || self.kind == other.kind && self.has_place_of(other) && databases.is_none_or(|(a, b)| a == b)
+    /// Returns `true` if both nodes read or write the same data, or have none.
+    pub(super) fn has_target_of(&self, other: &Self) -> bool {
+        let is_connector = matches!(self.role, Role::Source | Role::Sink);
+        let selections = self.facts.selects.as_ref().zip(other.facts.selects.as_ref());
+
+        !is_connector || self.has_recorded_target_of(other) && selections.is_none_or(|(a, b)| a == b)
+    }
+
+    /// Compares the parts of a target that every release records.
+    pub(super) fn has_recorded_target_of(&self, other: &Self) -> bool {
+        let databases = self.database.as_ref().zip(other.database.as_ref());
+        self.kind == other.kind && self.has_place_of(other) && databases.is_none_or(|(a, b)| a == b)
     }
 
     fn has_place_of(&self, other: &Self) -> bool {
         match self.target.as_ref().zip(other.target.as_ref()) {
             // A cluster makes a local run's path absolute. That matters to a source, whose positions have the path.
-            Some((a, b))
-                if self.role == Role::Sink && self.kind == "file" && a.starts_with('/') != b.starts_with('/') =>
-            {
+            Some((a, b)) if self.facts.is_path && a.starts_with('/') != b.starts_with('/') => {
                 Path::new(a).ends_with(b) || Path::new(b).ends_with(a)
             }
             _ => self.target == other.target,

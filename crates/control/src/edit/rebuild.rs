@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::topology::rebuild::{Mode, Writes};
 
 use super::comparison::Comparison;
+use super::facts::{History, Replay};
 use super::plan::{Node, Output, Plan, Role, split_name};
 use super::refusal::Obstacle;
 
 /// The mode of each node that takes part in a rebuild, by name.
 pub(super) type Modes<'a> = BTreeMap<&'a str, Mode>;
-
-pub(super) const CDC: &str = "postgres-cdc";
 
 struct Planner<'a, 'b> {
     comparison: &'b Comparison<'a>,
@@ -42,7 +41,8 @@ pub(super) fn plan<'a>(
     let existing = connected(plan, names(&|node| comparison.kept(node).is_some()));
 
     // The slot may have moved on since a savepoint.
-    let must_load = |node: &Node| comparison.has_new_slot(node) || from_savepoint && node.kind == CDC;
+    let must_load =
+        |node: &Node| comparison.has_new_slot(node) || from_savepoint && node.facts.history == History::Snapshot;
     let changed = &names(&|node| !comparison.is_unchanged(node) || must_load(node)) & &existing;
 
     // If one source loads its table again, so do all that share its reader.
@@ -60,8 +60,9 @@ pub(super) fn plan<'a>(
         planner.modes.extend(mode.map(|mode| (node.name.as_str(), mode)));
     }
 
-    let is_replayed_topic =
-        |node: &Node| node.kind == "kafka" && planner.modes.get(node.name.as_str()) == Some(&Mode::Replay);
+    let is_replayed_topic = |node: &Node| {
+        node.facts.replay == Replay::Since && planner.modes.get(node.name.as_str()) == Some(&Mode::Replay)
+    };
     if has_since && !plan.nodes.iter().any(is_replayed_topic) {
         return Err(Obstacle::NoTopic);
     }
@@ -152,9 +153,9 @@ impl Planner<'_, '_> {
 
         match old {
             _ if node.output != Output::Appends && !self.is_edited(node) => Ok(Mode::Stored),
-            _ if node.kind == CDC => Ok(Mode::Compute),
+            _ if node.facts.history == History::Snapshot => Ok(Mode::Compute),
             None => Err(Obstacle::NewSource { name }),
-            Some(_) if !matches!(node.kind.as_str(), "kafka" | "file" | "s3") => {
+            Some(_) if node.facts.replay == Replay::Never => {
                 Err(Obstacle::Unreplayable { name, kind: node.kind.clone() })
             }
             Some(old) if old.framing != node.framing || old.output != node.output => Err(Obstacle::Framing { name }),

@@ -14,21 +14,6 @@ use crate::model::{Component, Kind, Pipeline, owner};
 use crate::problem::{InvalidFile, Problems};
 use crate::source_text::UNLIMITED;
 
-/// The sources that a query can read without affecting the file's own topology, each with the options that must be
-/// removed for that. Other types are refused, so a new connector is refused until it is listed here.
-const SAFE_SOURCES: [(&str, &[&str]); 9] = [
-    ("bluesky", &[]),
-    ("file", &[]),
-    ("generator", &[]),
-    // Without a group, the source commits no offsets.
-    ("kafka", &["group"]),
-    // A member of the queue group would take messages from the others. JetStream is refused separately.
-    ("nats", &["queue_group", "parallelism", "tasks"]),
-    ("s3", &[]),
-    ("sse", &[]),
-    ("stdin", &[]),
-    ("websocket", &[]),
-];
 /// The sections that are copied whole, because the components may depend on them.
 const SHARED_SECTIONS: [&str; 3] = ["params", "state", "function"];
 
@@ -95,12 +80,6 @@ impl Base {
         self.pipeline.components.iter().filter(|it| it.section() == "spout" && needed.contains(&it.id))
     }
 
-    /// Returns `true` if reading the source could take data from the file's own topology.
-    pub fn is_unsafe(&self, source: &Component) -> bool {
-        let has_stream = || ["spout", &source.id, "stream"].into_iter().try_fold(&self.root, Node::get).is_some();
-        SAFE_SOURCES.iter().all(|(name, _)| *name != source.type_name) || (source.type_name == "nats" && has_stream())
-    }
-
     /// Returns the sections that declare the `needed` components. With `waits_for_end`, no row is late.
     pub fn sections(&self, needed: &BTreeSet<String>, waits_for_end: bool) -> String {
         let mut text = String::new();
@@ -111,8 +90,7 @@ impl Base {
         for section in ["table", "spout", "bolt"] {
             for declared in self.root.section(section).iter().filter(|it| needed.contains(&it.key)) {
                 let source = self.pipeline.component(&declared.key).filter(|_| section == "spout");
-                let safe = source.and_then(|source| SAFE_SOURCES.iter().find(|(name, _)| *name == source.type_name));
-                let removed = safe.map_or(&[][..], |(_, removed)| removed);
+                let removed = source.and_then(side_read).unwrap_or_default();
                 text += &format!("\n[{section}.{}]\n", key(&declared.key));
                 for option in declared.node.entries().iter().filter(|it| !removed.contains(&it.key.as_str())) {
                     text += &match option.key.as_str() {
@@ -124,6 +102,11 @@ impl Base {
         }
         text
     }
+}
+
+/// Returns the options that a query removes from a source, or `None` if reading it could take data from the pipeline.
+pub(super) fn side_read(source: &Component) -> Option<&'static [&'static str]> {
+    source.source_facts()?.side_read
 }
 
 fn line(Entry { key: name, node, .. }: &Entry) -> String {

@@ -8,7 +8,9 @@ use std::thread;
 use std::time::Duration;
 
 use squall::{BoltDeclarer, Column, Outcome, RunError, Runner, TopologyBuilder, Value};
-use squall_connectors::registry::{Commits, DeclaredSink, OptionError};
+use squall_connectors::facts::SinkFacts;
+use squall_connectors::registry::{Commits, DeclaredSink, OptionError, SinkConnector as _};
+use squall_connectors::stdio::StdoutOptions;
 use squall_operators::{ResultTable, add_result_sink};
 use squall_sql::physical::SortOrder;
 
@@ -174,6 +176,14 @@ impl Results {
 struct Channel(SyncSender<Message>);
 
 impl AnySink for Channel {
+    fn schema(&self) -> serde_json::Value {
+        crate::options::schema_of::<StdoutOptions>()
+    }
+
+    fn facts(&self) -> SinkFacts {
+        StdoutOptions::default().facts()
+    }
+
     fn check(&self, _: &[Column]) -> Vec<OptionError> {
         Vec::new()
     }
@@ -195,7 +205,7 @@ impl AnySink for Channel {
     }
 
     fn commits(&self) -> Commits {
-        squall_connectors::registry::SinkConnector::commits(&squall_connectors::stdio::StdoutOptions::default())
+        StdoutOptions::default().commits()
     }
 
     fn is_single_task(&self) -> bool {

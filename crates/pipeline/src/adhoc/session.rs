@@ -12,7 +12,7 @@ use squall_connectors::TopicUrl;
 use squall_formats::{EncodeOptions, Format};
 use squall_types::lock;
 
-use super::base::Base;
+use super::base::{Base, side_read};
 use super::input::Input;
 use super::pipe::{Pace, Sampled};
 use super::query::{AdHocQuery, Inference, Sources, invalid, mistaken};
@@ -377,7 +377,7 @@ impl Resolver<'_> {
             let needed = base.upstream(name);
             for source in base.sources(&needed) {
                 let (id, kind) = (&source.id, source.type_name);
-                if base.is_unsafe(source) {
+                if side_read(source).is_none() {
                     let message = format!(
                         "a query cannot read the {kind} source `{id}`, because that could take its data from the pipeline"
                     );
@@ -385,7 +385,7 @@ impl Resolver<'_> {
                         "sample the running pipeline with `squall tap`, or query a file that one of its sinks writes";
                     return Err(self.error(codes::INPUT_NOT_QUERYABLE, span.as_ref(), message, help));
                 }
-                if kind == "stdin" && self.sources.declared_pipe.as_ref().is_none_or(|(known, _)| known != id) {
+                if source.reads_stdin() && self.sources.declared_pipe.as_ref().is_none_or(|(known, _)| known != id) {
                     let (pipe, pace) = self.sample_pipe(None, span.as_ref())?;
                     (self.sources.declared_pipe, self.sources.pace) =
                         (Some((id.clone(), Some(pipe))), self.sources.pace.max(Some(pace)));

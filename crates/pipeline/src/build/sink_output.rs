@@ -1,6 +1,7 @@
 //! Describes how each sink writes, from which a rebuild and the search for stale keys are planned.
 
 use squall::DataType;
+use squall_connectors::facts::{self, Compares, History, SinkFacts};
 use squall_operators::Delivery;
 use squall_sql::physical::PhysicalNode;
 use squall_types::topology::rebuild::{SINK_OUTPUT, SinkOutput, Writes};
@@ -28,14 +29,15 @@ impl Builder<'_> {
     fn output_of(&self, sink: &Component, connector: &dyn AnySink) -> SinkOutput {
         let schema = self.pipeline.schema_of(sink);
         let delivery = self.plan.reading(sink).map(|reading| reading.delivery);
-        let is_store = matches!(sink.type_name, "postgres" | "redis") && connector.is_idempotent();
+        let facts = connector.facts();
+        let is_store = matches!(facts.writes, facts::Writes::Upserts(_));
         let upserts = is_store || self.option(sink, "emit").and_then(Node::as_text) == Some("upsert");
         let own_key = schema.unique_keys().next().filter(|_| schema.is_updating() && sink.inputs.len() == 1);
 
         let (writes, key) = match (delivery, own_key) {
             (Some(Delivery::Final), _) => (Writes::Final, Vec::new()),
             (Some(Delivery::Log), _) => (Writes::Log, Vec::new()),
-            _ if upserts => (Writes::Upserts, self.key_of(sink, connector)),
+            _ if upserts => (Writes::Upserts, self.key_of(sink, connector, &facts)),
             (_, Some(key)) => (Writes::Versions, key.clone()),
             _ => (Writes::Appends, Vec::new()),
         };
@@ -43,7 +45,7 @@ impl Builder<'_> {
         let closes_windows = |it: &Component| matches!(&it.kind, Kind::Query { query, .. } if query.lowered().nodes.iter().any(PhysicalNode::closes_windows));
         let has_windows = self.pipeline.upstream(sink).any(closes_windows);
         let follows_snapshot = |it: &Component| match &it.kind {
-            Kind::Source { .. } => it.type_name == "postgres-cdc",
+            Kind::Source { connector, .. } => connector.facts().history == History::Snapshot,
             Kind::Operator(_) => false,
             _ => true,
         };
@@ -51,7 +53,11 @@ impl Builder<'_> {
         // Only a time in the key tells a stale window from one that is older than the input.
         let is_time =
             |column: &usize| matches!(schema.columns[*column].data_type, DataType::Timestamp | DataType::Date);
-        let can_compare = !has_windows || sink.type_name == "postgres" && key.iter().any(is_time);
+        let can_compare = match facts.compares {
+            Compares::Keys => !has_windows,
+            Compares::KeysAndWindows => !has_windows || key.iter().any(is_time),
+            _ => false,
+        };
 
         // A rebuild does not repeat all rejected and late rows.
         let has_dropped_rows =
@@ -72,22 +78,23 @@ impl Builder<'_> {
         }
     }
 
-    /// Returns the columns that identify a row in the target. A sorted set has both `key` and `member`.
-    fn key_of(&self, sink: &Component, connector: &dyn AnySink) -> Vec<usize> {
-        let mut names: Vec<_> = connector.key().iter().map(String::as_str).collect();
-        if let Some(Item::Array(more)) = self.option(sink, "member").and(self.option(sink, "key")).map(|it| &it.item) {
-            names.extend(more.iter().filter_map(Node::as_text));
-        }
+    /// Returns the columns that identify a row in the target.
+    fn key_of(&self, sink: &Component, connector: &dyn AnySink, facts: &SinkFacts) -> Vec<usize> {
+        let names = match &facts.writes {
+            facts::Writes::Upserts(key) => key.as_slice(),
+            _ => connector.key(),
+        };
 
         let columns = &self.pipeline.schema_of(sink).columns;
-        names.into_iter().filter_map(|name| columns.iter().position(|column| column.name == name)).collect()
+        names.iter().filter_map(|name| columns.iter().position(|column| column.name == *name)).collect()
     }
 
     /// Returns a sink's table or key, unless other rows belong there too.
     fn own_target(&self, sink: &Component) -> Option<String> {
         let target = |sink: &Component| {
-            let name =
-                ["table", "hash", "sorted_set"].into_iter().find_map(|key| self.option(sink, key)?.item.to_text())?;
+            let name = sink.sink_facts().filter(|facts| facts.compares != Compares::Nothing)?.target?.name;
+
+            // Checkpoints store the name without this prefix, whatever the connector.
             Some(name.strip_prefix("public.").unwrap_or(&name).to_owned())
         };
         let own = target(sink)?;

@@ -14,10 +14,7 @@ impl Pipeline {
     /// Returns `true` if waiting output may bring a checkpoint forward.
     fn commits_early(&self) -> bool {
         // Each checkpoint costs such a sink a request or a file, and its rows appear no sooner.
-        let rolls_files = |it: &Component| {
-            let is_folder = it.local_path().is_some_and(|(path, _)| path.to_string_lossy().ends_with('/'));
-            matches!(it.kind, Kind::Sink { .. }) && (it.type_name == "s3" || is_folder)
-        };
+        let rolls_files = |it: &Component| it.sink_facts().is_some_and(|facts| facts.rolls_files);
 
         let has_interval = self.checkpoints.as_ref().is_some_and(|keys| keys.interval.is_some());
         self.has_checkpoints() && !has_interval && !self.components.iter().any(rolls_files)
@@ -26,7 +23,8 @@ impl Pipeline {
     /// Returns `true` if a sink's output would pass through the masters, although all workers reach its destination.
     fn stages_at_destination(&self, sink: &Component) -> bool {
         let uses_masters = self.has_checkpoints() && self.checkpoints.as_ref().is_none_or(|keys| keys.s3.is_none());
-        uses_masters && (sink.type_name == "s3" || sink.local_path().is_some_and(|(_, shared)| shared))
+        let is_reachable = sink.local_path().is_none_or(|(_, shared)| shared);
+        uses_masters && is_reachable && sink.sink_facts().is_some_and(|facts| facts.stages)
     }
 
     /// Turns on checkpoints for a local run that does not resume, if its sinks must commit together.

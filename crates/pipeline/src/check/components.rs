@@ -1,7 +1,7 @@
 //! Checks the options of each spout, bolt, sink and table, and records the columns of its streams.
 
 use squall::{Column, DataType};
-use squall_connectors::registry::{OptionError, missing_feature};
+use squall_connectors::registry::{OptionError, missing_feature, missing_sink_option};
 use squall_formats::Fields;
 use squall_operators::{Delivery, OperatorInput};
 use squall_sql::StreamSchema;
@@ -343,9 +343,14 @@ impl Checker<'_> {
         let found = find_type(it, &self.registry.sinks, &mut self.reader.problems);
         let type_name = found.map(|found| found.name);
         let mut others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SinkKeys>()]);
-        if let (Some("file"), Some(option), Some(feature)) = (type_name, node.get("partition"), missing_feature("s3")) {
-            self.reader.problems.at(&option.span, "this build cannot partition files").suggest_feature(feature);
-            others.push("partition".to_owned());
+        if let Some((key, feature)) = type_name.and_then(missing_sink_option)
+            && let Some(option) = node.get(key)
+        {
+            self.reader
+                .problems
+                .at(&option.span, format!("this build lacks the option `{key}`"))
+                .suggest_feature(feature);
+            others.push(key.to_owned());
         }
         let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
         if let Some(input) = node.get("input").filter(|input| input.item == Item::Array(Vec::new())) {

@@ -1,30 +1,37 @@
 //! Finds `{{ column }}` in options that take no template, and would use it as plain text.
 
 use crate::document::{Item, Node};
+use crate::model::Pipeline;
+use crate::options::property;
 use crate::problem::printable;
 
-/// The options in which double braces have a meaning, as section, `type` and key.
-const TEMPLATES: [(&str, &str, &str); 3] =
-    [("sink", "http", "body"), ("bolt", "alert", "message"), ("spout", "generator", "fields")];
-
 /// Returns a warning for each such option. It does not quote the value, which may be a secret.
-pub(crate) fn warnings(root: &Node) -> Vec<String> {
+pub(crate) fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let mut warnings = Vec::new();
     for section in ["table", "spout", "bolt", "sink", "view"] {
-        for component in root.section(section) {
-            let kind = component.node.get("type").and_then(Node::as_text).unwrap_or_default();
-            let options = component.node.entries().iter().filter(|option| option.key != "sql");
-            let plain = options.filter(|option| !TEMPLATES.contains(&(section, kind, option.key.as_str())));
-            warnings.extend(plain.filter(|option| has_placeholder(&option.node)).map(|option| {
-                printable(&format!(
-                    "`{}` of {section} `{}` takes no template, so `{{{{ ... }}}}` in it is plain text; only `body` of \
-                     an http sink and `message` of an alert take one, and a parameter is written `${{name}}`",
-                    option.key, component.key
-                ))
-            }));
+        for component in pipeline.root.section(section) {
+            for option in component.node.entries() {
+                if has_placeholder(&option.node) && !takes_template(pipeline, section, &component.key, &option.key) {
+                    warnings.push(printable(&format!(
+                        "`{}` of {section} `{}` takes no template, so `{{{{ ... }}}}` in it is plain text; only `body` of \
+                         an http sink and `message` of an alert take one, and a parameter is written `${{name}}`",
+                        option.key, component.key
+                    )));
+                }
+            }
         }
     }
     warnings
+}
+
+/// Returns `true` if double braces have a meaning in an option.
+fn takes_template(pipeline: &Pipeline, section: &str, id: &str, key: &str) -> bool {
+    if section == "bolt" {
+        return key == "sql" || key == "message" && pipeline.component(id).is_some_and(|it| it.type_name == "alert");
+    }
+
+    let schema = pipeline.connector_schema(section, id);
+    property(&schema, key).is_some_and(|option| option["x-template"] == true)
 }
 
 fn has_placeholder(node: &Node) -> bool {

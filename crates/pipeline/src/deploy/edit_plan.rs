@@ -5,6 +5,7 @@ use squall_sql::physical::{Operator, Window};
 use squall_types::topology::Topology;
 use squall_types::topology::rebuild::SINK_OUTPUT;
 
+use super::facts::describe_sink;
 use crate::document;
 use crate::model::{Component, Kind, Pipeline, owner};
 
@@ -24,6 +25,8 @@ impl Pipeline {
             nodes,
             sql_revision: self.effective_revision().number(),
             outdated: self.outdated(),
+            has_facts: true,
+            options: Some(self.hash_of_options()),
             ..Plan::default()
         }
     }
@@ -53,19 +56,14 @@ impl Pipeline {
             Kind::Source { connector, .. } => {
                 node.role = Role::Source;
                 node.output = self.output_of(component, earlier);
-                node.target = options.and_then(|options| target(component, options));
-                node.database = options.and_then(|options| database(component, options));
                 node.reader = self.shared_reader(component).map(str::to_owned);
-                node.slot = text("slot");
 
-                if matches!(component.type_name, "file" | "s3") {
+                let facts = connector.facts();
+                if facts.reads_files {
                     let has_header = options.and_then(|it| it.get("columns")).is_none();
                     node.framing = serde_json::json!((FRAMING.map(text), has_header)).to_string();
                 }
-
-                let is_live = matches!(component.type_name, "mqtt" | "http-ingest" | "sse" | "bluesky");
-                node.reads_history =
-                    connector.is_replayable() && !is_live && text("start").as_deref() != Some("latest");
+                self.describe_source(component, facts, &mut node);
             }
             Kind::Query { .. } | Kind::Operator(_) => {
                 node.output = self.output_of(component, earlier);
@@ -75,16 +73,14 @@ impl Pipeline {
                     node.filter = Some(self.logic_after_grouping(component).unwrap_or_else(|| node.logic.clone()));
                 }
             }
-            Kind::Sink { reading, .. } => {
+            Kind::Sink { connector, reading, .. } => {
                 node.role = Role::Sink;
 
                 let part = topology.components.iter().find(|part| part.id.as_str() == component.id);
                 node.sink = part.and_then(|part| SINK_OUTPUT.get(&part.config)).unwrap_or_default();
 
-                // Such a sink writes its whole result at the end, to any target.
-                let options = options.filter(|_| !reading.as_ref().is_some_and(|it| it.is_final));
-                node.target = options.and_then(|options| target(component, options));
-                node.database = options.and_then(|options| database(component, options));
+                let is_final = reading.as_ref().is_some_and(|it| it.is_final);
+                describe_sink(component, connector.facts(), is_final, &mut node);
             }
             Kind::View(_) => node.role = Role::View,
         }
@@ -115,8 +111,10 @@ impl Pipeline {
         let inputs = || component.inputs.iter().map(|input| &self.streams[input]);
 
         match (&component.kind, component.type_name) {
-            // Kafka may have stored the times, which the source checks. An alert keeps its state.
-            (Kind::Sink { .. } | Kind::View(_), _) | (_, "kafka" | "alert") => None,
+            // An alert keeps its state.
+            (Kind::Sink { .. } | Kind::View(_), _) | (_, "alert") => None,
+            // The source checks that its server has stored the times.
+            (Kind::Source { connector, .. }, _) if connector.facts().stores_arrival_times => None,
             (Kind::Source { keys, .. }, _) => keys.arrival_column.as_ref().map(|_| "arrival times or proctime()"),
             _ if text("ttl").is_some() => Some("`ttl`"),
             (_, "dedupe") if text("time") == Some("processing") => Some("processing time"),
@@ -175,55 +173,4 @@ fn window(operator: &Operator) -> Option<String> {
         Window::Fixed(window) => format!("{} every {}", window.size, window.slide),
         Window::Session { gap } => format!("gap {gap}"),
     })
-}
-
-/// Names the table, topic or path of a source or sink. The server is left out, because data can move to another.
-fn target(component: &Component, options: &document::Node) -> Option<String> {
-    let is_source = matches!(component.kind, Kind::Source { .. });
-    let keys: &[&str] = match component.type_name {
-        "file" => &["path"],
-        "s3" => &["url"],
-        "postgres" | "postgres-cdc" => &["table"],
-        "kafka" | "mqtt" => &["topic"],
-        // These servers keep the position, under the name of the consumer or group.
-        "nats" if is_source => &["stream", "consumer"],
-        "redis" if is_source => &["stream", "group"],
-        "nats" => &["subject"],
-        "redis" => &["stream", "hash", "sorted_set"],
-        _ => &[],
-    };
-
-    let values: Vec<_> = keys.iter().filter_map(|key| options.get(key)?.item.to_text()).collect();
-    let target = values.join(" ");
-
-    // Positions have the names of their files, so another pattern in the same folder reads nothing twice.
-    let is_pattern = is_source && matches!(component.type_name, "file" | "s3");
-    if let Some(wildcard) = target.find(['*', '?', '[']).filter(|_| is_pattern) {
-        let folder = target[..wildcard].rfind('/').map_or(0, |slash| slash + 1);
-        return Some(format!("{}*", &target[..folder]));
-    }
-
-    let target = target.strip_prefix("public.").filter(|_| keys == ["table"]).unwrap_or(&target);
-    (!values.is_empty()).then(|| target.to_owned())
-}
-
-fn database(component: &Component, options: &document::Node) -> Option<String> {
-    match component.type_name {
-        "redis" => Some(options.get("database").and_then(|it| it.item.to_text()).unwrap_or_else(|| "0".to_owned())),
-        "postgres" | "postgres-cdc" => {
-            let url = options.get("url")?.as_text()?;
-            let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) else {
-                // In the form `key=value`, a word inside quotes or after an escape could be part of a password.
-                let name = url.split_whitespace().filter_map(|word| word.strip_prefix("dbname=")).next_back();
-                return name.filter(|_| !url.contains(['\'', '\\'])).map(str::to_owned);
-            };
-
-            let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
-
-            // With an `@` in the query, the text before it could be part of a password.
-            let (_, path) = address.rsplit('@').next()?.split_once('/')?;
-            (!path.is_empty() && !query.contains('@')).then(|| path.to_owned())
-        }
-        _ => None,
-    }
 }

@@ -3,25 +3,30 @@
 //! Checkpoints store the hashes, and a later release compares its own with them. They therefore come from the file's text
 //! and not from the planner, and the text that is hashed must not change.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::Path;
 
+use squall_connectors::facts::OptionRole;
 use squall_sql::sqlparser::dialect::PostgreSqlDialect;
 use squall_sql::sqlparser::tokenizer::{Token, Tokenizer};
 use squall_subprocess::ShippedFile;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::portable::{Writer, is_attached};
-use super::summary::PLACEMENT;
+use super::released;
+use super::summary::{PLACEMENT, SECTIONS};
 use crate::document::params::sql_texts;
 use crate::document::write::inline;
 use crate::document::{Item, Node};
 use crate::model::{Component, Kind, Pipeline, owner};
+use crate::options::role_of;
 use crate::scripts;
 use crate::secrets::is_secret_name;
 
-/// The options that the plan compares by other means, and those that do not change a valid row.
-const IGNORED: [&str; 12] = [
+/// The keys that the plan compares by other means, and those that do not change a valid row. The options of connectors
+/// have roles instead.
+const IGNORED: [&str; 11] = [
     "rejected_bytes",
     "input",
     "sql",
@@ -32,60 +37,10 @@ const IGNORED: [&str; 12] = [
     "limit",
     "timeout",
     "refresh",
-    "max_record_size",
     "event_time",
 ];
-/// The options of a source or table that choose its server and its input, or tune the connection.
-const CONNECTION: [&str; 41] = [
-    "access_key_id",
-    "ack_wait",
-    "allow_anonymous",
-    "bounded",
-    "broker",
-    "brokers",
-    "ca_file",
-    "claim_after",
-    "client_id",
-    "consumer",
-    "credentials",
-    "database",
-    "endpoint",
-    "follow",
-    "group",
-    "headers",
-    "instance_credentials",
-    "listen",
-    "nkey",
-    "on_loss",
-    "password",
-    "poll_interval",
-    "properties",
-    "protocol",
-    "publication",
-    "queue_group",
-    "region",
-    "sasl",
-    "schema_registry",
-    "secret_access_key",
-    "server",
-    "servers",
-    "session_expiry",
-    "session_token",
-    "slot",
-    "start",
-    "start_at",
-    "tls",
-    "token",
-    "url",
-    "username",
-];
-/// The options of a source that are its target.
-const TARGET: [&str; 3] = ["stream", "table", "topic"];
-/// The options of a sink that shape its rows. The others must stay free to change, so that a sink can be repaired.
-const SHAPE: [&str; 9] = ["type", "body", "emit", "format", "key", "member", "payload_field", "score", "value"];
 /// The words after which a query names a stream or table.
 const BEFORE_NAME: [&str; 3] = ["from", "join", "table"];
-const CDC: &str = "postgres-cdc";
 const WINDOWS: [&str; 4] = ["cumulate", "hop", "session", "tumble"];
 
 impl Pipeline {
@@ -114,7 +69,7 @@ impl Pipeline {
             self.schema_of(component).columns.iter().for_each(|column| add(&mut hash, &column.name));
         }
 
-        if component.type_name == CDC {
+        if follows_columns(component) {
             let columns = self.schema_of(component).columns.iter();
             columns.for_each(|column| add(&mut hash, &format!("{} {}", column.name, column.data_type)));
         }
@@ -145,6 +100,30 @@ impl Pipeline {
         Some(format!("{:016x}", hash.digest()))
     }
 
+    /// Returns a hash of all options that can affect the results, including those that no review refuses.
+    pub(super) fn hash_of_options(&self) -> String {
+        let mut lines = BTreeSet::new();
+        for section in SECTIONS {
+            for component in self.root.section(section) {
+                let schema = self.connector_schema(section, &component.key);
+
+                for option in component.node.entries() {
+                    if affects_results(&option.key, role_of(&schema, &option.key)) {
+                        // A writer numbers its placeholders, so a shared one would tie each option to the others.
+                        let portable = Writer::new(self, Path::new(""), Path::new("")).option(&component.key, option);
+                        lines.insert(format!("{section} {} {} {}", component.key, option.key, inline(&portable.item)));
+                    }
+                }
+            }
+        }
+
+        let mut hash = Xxh3::new();
+        for line in &lines {
+            add(&mut hash, line);
+        }
+        format!("{:016x}", hash.digest())
+    }
+
     /// Adds the values of the parameters that these SQL `texts` use, except for secrets.
     fn hash_params(&self, texts: &[&str], hash: &mut Xxh3) {
         for (name, value) in self.params.iter() {
@@ -167,11 +146,14 @@ impl Pipeline {
             "script" | "files" | "command" => script.is_some(),
             "path" => !is_attached_table,
             // The source reloads by itself if a field reads another column.
-            "fields" => kind == CDC,
+            "fields" => section == "spout" && self.component(id).is_some_and(follows_columns),
             _ => false,
         };
+        let schema = self.connector_schema(section, id);
         let mut options = Vec::from_iter(node.entries());
-        options.retain(|option| counts(section, &option.key) && !is_left_out(&option.key));
+        options.retain(|option| {
+            counts(section, kind, &option.key, role_of(&schema, &option.key)) && !is_left_out(&option.key)
+        });
         options.sort_by_key(|option| &option.key);
 
         // The portable form has placeholders for secrets and for the paths of shipped files.
@@ -189,14 +171,30 @@ impl Pipeline {
     }
 }
 
-fn counts(section: &str, key: &str) -> bool {
-    match section {
-        _ if PLACEMENT.contains(&key) || IGNORED.contains(&key) => false,
-        "spout" => !CONNECTION.contains(&key) && !TARGET.contains(&key),
-        "table" => !CONNECTION.contains(&key),
-        "sink" => SHAPE.contains(&key),
-        _ => true,
+/// Returns `true` if a key is part of a component's logic. Only the options of connectors have a `role`.
+fn counts(section: &str, kind: &str, key: &str, role: Option<OptionRole>) -> bool {
+    match (section, role) {
+        (_, Some(OptionRole::Shape)) => true,
+        // A lookup table has no node, whose target could be compared.
+        ("table", Some(role)) => role == OptionRole::Target,
+        (_, Some(_)) => section == "spout" && released::is_hashed(kind, key),
+        // The other keys must stay free to change, so that a sink can be repaired.
+        ("sink", None) => matches!(key, "type" | "emit"),
+        (_, None) => !PLACEMENT.contains(&key) && !IGNORED.contains(&key),
     }
+}
+
+fn affects_results(key: &str, role: Option<OptionRole>) -> bool {
+    match role {
+        // Besides the server, a URL can select a database or a feed.
+        Some(OptionRole::Connection) => key == "url",
+        Some(OptionRole::Initial) => false,
+        _ => !PLACEMENT.contains(&key),
+    }
+}
+
+fn follows_columns(component: &Component) -> bool {
+    component.source_facts().is_some_and(|facts| facts.follows_columns)
 }
 
 fn add(hash: &mut Xxh3, text: &str) {

@@ -3,9 +3,11 @@
 //! The description carries a portable form of the file, which holds no secret.
 
 mod edit_plan;
+mod facts;
 mod logic;
 mod mask;
 mod portable;
+mod released;
 mod submitted;
 mod summary;
 
@@ -238,7 +240,7 @@ impl Pipeline {
 
     fn check_placement(&self, component: &Component, workers: &[Worker], problems: &mut Problems) {
         let place = |key| self.root.span_of([component.section(), &component.id, key]);
-        if component.type_name == "stdin" {
+        if component.reads_stdin() {
             let problem = problems.at(&place("type"), "a topology on a cluster has no standard input");
             problem.code(codes::NOT_FOR_CLUSTER).help("read a file or a broker, or use `squall run`");
         }

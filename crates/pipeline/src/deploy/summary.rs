@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use crate::document::params::sql_texts;
 use crate::document::write::inline;
 use crate::document::{Item, Node};
-use crate::model::{Kind, Pipeline};
+use crate::model::{Component, Kind, Pipeline};
 use crate::secrets::{is_secret_name, likely_secrets};
 
 /// The options of a component that affect only where and how fast it runs, and where its state is.
 pub(super) const PLACEMENT: [&str; 6] = ["parallelism", "tasks", "tag", "shared", "rate", "renamed_from"];
-/// The options that name a sink's target on its server. The first that a sink has counts.
-const TARGETS: [&str; 7] = ["table", "topic", "subject", "stream", "hash", "sorted_set", "key"];
+/// The sections that declare the parts of a pipeline.
+pub(super) const SECTIONS: [&str; 6] = ["table", "spout", "bolt", "sink", "view", "function"];
 
 impl Pipeline {
     /// Returns `true` if the file says nothing about the pipeline's size or place.
@@ -25,26 +25,29 @@ impl Pipeline {
     /// Names the table, topic or path of each sink. A secret can hide the server, so that is not part of a name.
     pub(super) fn targets(&self, base: &Path) -> BTreeSet<String> {
         let mut targets = BTreeSet::new();
-        for sink in self.components.iter().filter(|it| matches!(it.kind, Kind::Sink { .. })) {
-            let Some(node) = self.root.get("sink").and_then(|sinks| sinks.get(&sink.id)) else { continue };
-            let text = |key: &str| node.get(key).and_then(|it| it.item.to_text());
+        for sink in &self.components {
+            let Some(target) = sink.sink_facts().and_then(|facts| facts.target) else { continue };
 
-            let path = sink.local_path().map(|(path, _)| base.join(path).components().collect::<PathBuf>());
-            let target = match sink.type_name {
-                "s3" => text("url").map(|url| url.trim_end_matches('/').to_owned()),
-                "postgres" => text("table").map(|table| table.trim_start_matches("public.").to_owned()),
-                "kafka" | "mqtt" | "nats" | "redis" => TARGETS.into_iter().find_map(text),
-                _ => path.filter(|path| !path.starts_with("/dev")).map(|path| path.display().to_string()),
+            let name = if sink.local_path().is_some() {
+                output_path(sink, base).map(|path| path.display().to_string())
+            } else {
+                Some(target.name.trim_end_matches('/').to_owned())
             };
-            targets.extend(target.map(|target| format!("{} {target}", sink.type_name)));
+            targets.extend(name.map(|name| format!("{} {name}", sink.type_name)));
         }
         targets
+    }
+
+    /// Returns the files and folders that the sinks write. Relative paths are resolved against `base`.
+    pub fn output_paths(&self, base: &Path) -> BTreeSet<PathBuf> {
+        let sinks = self.components.iter().filter(|it| matches!(it.kind, Kind::Sink { .. }));
+        sinks.filter_map(|sink| output_path(sink, base)).collect()
     }
 
     /// Returns a text that is equal for two versions only if they compute the same results from the same files.
     pub(super) fn logic(&self) -> String {
         let mut lines = BTreeSet::from([format!("checkpoints {}", self.has_checkpoints())]);
-        for section in ["table", "spout", "bolt", "sink", "view", "function"] {
+        for section in SECTIONS {
             for component in self.root.section(section) {
                 for option in component.node.entries().iter().filter(|it| !PLACEMENT.contains(&it.key.as_str())) {
                     let mut node = option.node.clone();
@@ -74,4 +77,10 @@ impl Pipeline {
             _ => {}
         }
     }
+}
+
+/// Returns the path of a sink, unless it is a device, which any number of sinks can share.
+fn output_path(sink: &Component, base: &Path) -> Option<PathBuf> {
+    let path: PathBuf = base.join(sink.local_path()?.0).components().collect();
+    (!path.starts_with("/dev")).then_some(path)
 }

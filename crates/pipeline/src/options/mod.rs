@@ -10,6 +10,7 @@ use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::Segment;
+use squall_connectors::facts::OptionRole;
 
 use self::validate::Validator;
 use crate::document::Node;
@@ -27,6 +28,16 @@ pub(crate) fn schema_of<T: JsonSchema>() -> Value {
 /// Returns the keys that an object's schema declares.
 pub(crate) fn keys_of(schema: &Value) -> Vec<String> {
     validate::properties(schema).into_iter().map(|(key, _)| key.to_owned()).collect()
+}
+
+/// Returns the schema of one key of an object.
+pub(crate) fn property<'a>(schema: &'a Value, key: &str) -> Option<&'a Value> {
+    validate::properties(schema).into_iter().find(|(name, _)| *name == key).map(|(_, property)| property)
+}
+
+/// Returns the role of a connector's option, or `None` if its `schema` has no such key.
+pub(crate) fn role_of(schema: &Value, key: &str) -> Option<OptionRole> {
+    property(schema, key).map(OptionRole::of)
 }
 
 /// The state shared by the checks of one file.

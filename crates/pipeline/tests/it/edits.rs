@@ -1,5 +1,6 @@
 //! The classification of edits.
 
+mod facts;
 mod rebuilds;
 
 use std::collections::BTreeMap;
@@ -389,19 +390,20 @@ fn a_number_is_part_of_a_query_even_if_its_name_suggests_a_secret() {
 
 #[test]
 fn the_stored_form_of_a_plan_is_fixed() {
-    let json = serde_json::to_string(&Version::of(CDC).plan).unwrap();
+    // The hash of all options is compared only within a release.
+    let json = serde_json::to_string(&Plan { options: None, ..Version::of(CDC).plan }).unwrap();
     let expected = concat!(
         r#"{"has_checkpoints":true,"nodes":["#,
         r#"{"name":"sales","role":"source","kind":"postgres-cdc","target":"sales","database":"shop","#,
         r#""logic":"0d98fcb2ea3e59dc","output":"changes","state_versions":{"":842216815},"reads_history":true,"#,
-        r#""reader":"sales"},"#,
+        r#""reader":"sales","facts":{"history":"snapshot","initial":{"start":"earliest","options":{}}}},"#,
         r#"{"name":"small","role":"bolt","kind":"sql","logic":"300e21c9a44bf075","inputs":["sales"],"output":"changes"},"#,
         r#"{"name":"totals","role":"bolt","kind":"sql","logic":"10608d184818a474","inputs":["small"],"output":"changes","#,
         r#""is_stateful":true,"state_versions":{"":1472244666}},"#,
         r#"{"name":"out","role":"sink","kind":"postgres","target":"totals","database":"shop","logic":"2dd62aca543ee190","#,
         r#""inputs":["totals"],"output":"appends","state_versions":{".changes":0},"sink":{"writes":"upserts","#,
-        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false}}],"#,
-        r#""sql_revision":2}"#,
+        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false},"#,
+        r#""facts":{"repeat":"replaces"}}],"sql_revision":2,"has_facts":true}"#,
     );
     assert_eq!(json, expected);
 }

@@ -25,6 +25,7 @@ pub(super) struct File {
     pub path: PathBuf,
     pub name: String,
     pub request: v1::PipelineRequest,
+    pub pipeline: Pipeline,
     large: Vec<(String, Package)>,
     /// Holds the generated files among `large`, such as the archives of folders.
     _generated: Vec<TempPath>,
@@ -144,7 +145,8 @@ impl File {
             request.files.insert(name, contents.into());
         }
 
-        Ok(Self { path: path.to_owned(), name: pipeline.name().to_owned(), request, large, _generated: generated })
+        let name = pipeline.name().to_owned();
+        Ok(Self { path: path.to_owned(), name, request, pipeline, large, _generated: generated })
     }
 
     /// Stores the files that are too large for the request. The masters delete those that no pipeline comes to use.

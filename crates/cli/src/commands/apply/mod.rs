@@ -5,7 +5,7 @@ mod prune;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -173,7 +173,7 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         Some(group) => prune::find(session, group, &changes).await?,
         None => Vec::new(),
     };
-    views::warn(&shared_files(&changes));
+    views::warn(&shared_files(&files, &changes));
 
     let mut report = Report { changes, pruned, failed: Vec::new(), is_dry_run: args.dry_run };
     if output != Output::Json {
@@ -250,14 +250,15 @@ async fn warn_of_issues(session: &mut Session, changes: &[v1::PipelineChange]) -
 }
 
 /// Returns a warning for each path that two pipelines write, unless both are unchanged.
-fn shared_files(changes: &[v1::PipelineChange]) -> Vec<String> {
+fn shared_files(files: &[File], changes: &[v1::PipelineChange]) -> Vec<String> {
     let mut writers = BTreeMap::new();
     let mut warnings = Vec::new();
-    for change in changes {
-        for path in change.targets.iter().filter_map(|target| target.strip_prefix("file ")) {
-            if let Some(other) = writers.insert(path, change)
+    for (file, change) in files.iter().zip(changes) {
+        for path in file.pipeline.output_paths(Path::new(&file.request.base_folder)) {
+            if let Some(other) = writers.insert(path.clone(), change)
                 && (other.action() != Action::None || change.action() != Action::None)
             {
+                let path = path.display();
                 warnings
                     .push(format!("{} and {} both write {path}; give each its own `path`", other.name, change.name));
             }

@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use squall_control::edit::{Facts, History, PLAN, Repeat, Role};
 use squall_control::{Deployed, State};
 use squall_types::cluster::TopologyName;
-use squall_types::topology::settings::PIPELINE;
 
 use super::full::store_of;
 use crate::output::{View, utc};
-
-/// The sources that read from a position of their own choice.
-const REWINDABLE: [&str; 4] = ["file", "generator", "kafka", "s3"];
 
 /// The checkpoint of a topology that keeps them on the masters.
 pub(super) enum Saved {
@@ -50,8 +47,8 @@ enum Repeats {
     Everything,
 }
 
-/// A source or a sink, with its options if it belongs to a pipeline.
-type Endpoint = (String, toml::Table);
+/// A source or a sink, with its facts if it belongs to a pipeline.
+type Endpoint = (String, Option<Facts>);
 
 impl Report {
     pub(super) fn new(state: &State, checkpoints: &BTreeMap<TopologyName, Saved>) -> Self {
@@ -64,12 +61,12 @@ fn describe(topology: &Deployed, saved: Option<&Saved>) -> TopologyReport {
     let (start, repeats) = start(topology, saved);
     let (sources, sinks) = endpoints(topology);
 
-    let sinks = sinks.iter().map(|(name, options)| (name.clone(), sink_effect(options, &repeats)));
+    let sinks = sinks.iter().map(|(name, facts)| (name.clone(), sink_effect(facts.as_ref(), &repeats)));
     let since = match &repeats {
         Repeats::Since(time) => Some(time.clone()),
         Repeats::Nothing | Repeats::SincePositions | Repeats::Everything => None,
     };
-    let note = |(name, options): &Endpoint| Some((name.clone(), source_note(options, since.as_deref()?)?));
+    let note = |(name, facts): &Endpoint| Some((name.clone(), source_note(facts.as_ref()?, since.as_deref()?)?));
 
     TopologyReport {
         name: topology.name().to_string(),
@@ -107,29 +104,23 @@ fn start(topology: &Deployed, saved: Option<&Saved>) -> (String, Repeats) {
     }
 }
 
-/// Returns the sources and the sinks. In a program, any component that feeds no other counts as a sink.
+/// Returns the sources and the sinks. Without a plan, any component that feeds no other counts as a sink.
 fn endpoints(topology: &Deployed) -> (Vec<Endpoint>, Vec<Endpoint>) {
     let description = topology.shape().checked().topology();
-    let file = PIPELINE.get(&description.config).and_then(|it| it.file.parse::<toml::Table>().ok());
-
-    if let Some(file) = file {
-        let section = |name: &str| {
-            let entries = file.get(name).and_then(toml::Value::as_table).into_iter().flatten();
-            entries.filter_map(|(name, options)| Some((name.clone(), options.as_table()?.clone()))).collect()
+    if let Some(plan) = PLAN.get(&description.config) {
+        let with_role = |role: Role| {
+            let nodes = plan.nodes.iter().filter(|node| node.role == role);
+            nodes.map(|node| (node.name.clone(), Some(node.facts.clone()))).collect()
         };
-        return (section("spout"), section("sink"));
+        return (with_role(Role::Source), with_role(Role::Sink));
     }
 
     let inputs = || description.components.iter().flat_map(|it| &it.inputs);
     let leaves = description.components.iter().filter(|it| inputs().all(|input| input.from != it.id));
-    (Vec::new(), leaves.map(|it| (it.id.to_string(), toml::Table::new())).collect())
+    (Vec::new(), leaves.map(|it| (it.id.to_string(), None)).collect())
 }
 
-fn type_of(options: &toml::Table) -> Option<&str> {
-    options.get("type")?.as_str()
-}
-
-fn sink_effect(options: &toml::Table, repeats: &Repeats) -> String {
+fn sink_effect(facts: Option<&Facts>, repeats: &Repeats) -> String {
     let rows = match repeats {
         Repeats::Nothing => return "the restore repeats no output".to_owned(),
         Repeats::Since(time) => format!("its output since {time}"),
@@ -137,24 +128,25 @@ fn sink_effect(options: &toml::Table, repeats: &Repeats) -> String {
         Repeats::Everything => "all its output".to_owned(),
     };
 
-    let effect = match type_of(options) {
-        Some("postgres") if options.contains_key("key") => "; each row replaces the one with its key",
-        Some("redis") if !options.contains_key("stream") => "; each row replaces the one with its key",
-        Some("alertmanager") => "; each alert replaces itself",
-        Some(_) => "; the target gets those rows twice",
-        None => "",
+    let effect = match facts.map(|facts| facts.repeat) {
+        Some(Repeat::Replaces) => "; each row replaces the one with its key",
+        Some(Repeat::Ignored) => "; each row replaces itself",
+        Some(Repeat::Adds) => "; the target gets those rows twice",
+        Some(Repeat::Unknown) | None => "",
     };
     format!("writes {rows} again{effect}")
 }
 
-fn source_note(options: &toml::Table, since: &str) -> Option<String> {
-    match type_of(options)? {
-        kind if REWINDABLE.contains(&kind) => None,
-        "postgres-cdc" => Some(
+fn source_note(facts: &Facts, since: &str) -> Option<String> {
+    match facts.history {
+        History::Rewinds => None,
+        History::Snapshot => Some(
             "stops if the original has read on; then kill the pipeline, empty its targets, and apply it again"
                 .to_owned(),
         ),
-        _ => Some(format!("may not get the messages since {since} again; they are then missing from any state")),
+        History::Acked | History::Live => {
+            Some(format!("may not get the messages since {since} again; they are then missing from any state"))
+        }
     }
 }
 
@@ -180,28 +172,22 @@ impl View for Report {
 mod tests {
     use super::*;
 
-    fn options(text: &str) -> toml::Table {
-        text.parse().unwrap()
-    }
-
     #[test]
     fn a_sink_with_keys_replaces_the_rows_that_others_repeat() {
-        let effect = |text| sink_effect(&options(text), &Repeats::Since("noon".to_owned()));
+        let effect =
+            |repeat| sink_effect(Some(&Facts { repeat, ..Facts::default() }), &Repeats::Since("noon".to_owned()));
 
-        assert!(
-            effect("type = 'postgres'\nkey = ['id']").ends_with("noon again; each row replaces the one with its key")
-        );
-        for text in ["type = 'postgres'", "type = 'redis'\nstream = 's'", "type = 'kafka'\nkey = 'id'"] {
-            assert!(effect(text).ends_with("twice"), "{text}");
-        }
+        assert!(effect(Repeat::Replaces).ends_with("noon again; each row replaces the one with its key"));
+        assert!(effect(Repeat::Adds).ends_with("twice"));
+        assert!(effect(Repeat::Unknown).ends_with("noon again"));
     }
 
     #[test]
     fn only_a_source_that_cannot_rewind_has_a_note() {
-        let note = |kind| source_note(&options(&format!("type = '{kind}'")), "noon");
+        let note = |history| source_note(&Facts { history, ..Facts::default() }, "noon");
 
-        assert_eq!(note("kafka"), None);
-        assert!(note("mqtt").unwrap().contains("since noon"));
-        assert!(note("postgres-cdc").unwrap().contains("empty its targets"));
+        assert_eq!(note(History::Rewinds), None);
+        assert!(note(History::Acked).unwrap().contains("since noon"));
+        assert!(note(History::Snapshot).unwrap().contains("empty its targets"));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use squall::metrics::Snapshot;
-use squall_pipeline::{Outline, Role};
+use squall_pipeline::Outline;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
@@ -34,9 +34,8 @@ impl Progress {
     /// Creates the bar of a pipeline.
     pub fn start(outline: &Outline, output: Output) -> Self {
         // Hide the bar if rows are printed, because they would be mixed with it.
-        let prints = outline.components.iter().any(|it| it.role == Role::Sink && it.type_name == "stdout");
-        let reads = outline.components.iter().any(|it| it.type_name == "stdin");
-        let shares_terminal = (prints && !is_file(&io::stdout())) || (reads && io::stdin().is_terminal());
+        let prints = outline.writes_stdout && !is_file(&io::stdout());
+        let shares_terminal = prints || (outline.reads_stdin && io::stdin().is_terminal());
         Self::new(!shares_terminal, outline.bounded, output)
     }
 

@@ -45,7 +45,7 @@ impl Watcher<'_> {
     /// Checks the contents that were last seen, and reports their errors.
     fn load(&mut self) -> Option<Loaded> {
         let loaded = Loaded::parse(self.args, &self.seen).and_then(|loaded| {
-            let reads_stdin = loaded.pipeline.outline().components.iter().any(|it| it.type_name == "stdin");
+            let reads_stdin = loaded.pipeline.outline().reads_stdin;
             if reads_stdin { Err(PipelineError::WatchedStdin.into()) } else { Ok(loaded) }
         });
         let loaded = loaded.map_err(|error| report(&error, Some(self.output))).ok()?;

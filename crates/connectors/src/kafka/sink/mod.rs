@@ -21,6 +21,7 @@ use squall_formats::{EncodeOptions, SchemaRegistryOptions};
 use self::message::Layout;
 use super::ClientOptions;
 use crate::connector::{Commits, OptionError, SinkConnector};
+use crate::facts::SinkFacts;
 
 /// Writes each row as one message to a Kafka topic.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -34,31 +35,42 @@ pub struct KafkaSinkOptions {
     #[serde(flatten)]
     pub encode: EncodeOptions,
     /// For `avro` and `protobuf`: the `.avsc` or `.proto` file that has the schema.
+    #[schemars(extend("x-role" = "tuning"))]
     pub schema_file: Option<PathBuf>,
     /// For `protobuf`: the name of the message, if the schema has several.
+    #[schemars(extend("x-role" = "tuning"))]
     pub message_type: Option<String>,
     /// The registry's `url`, and optionally `username`, `password`, `ca_file`, `subject` and `count_map_entries`.
+    #[schemars(extend("x-role" = "connection"))]
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// The columns of the message key. One column is written as plain text or bytes, and several as a JSON object.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The columns of the message value. The default is all but `headers_column` and `tombstone_column`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub value: Vec<String>,
     /// A `timestamp` column that sets the message's timestamp. The default is the time of sending.
+    #[schemars(extend("x-role" = "tuning"))]
     pub timestamp_column: Option<String>,
     /// A `json` column that holds the headers, as an object.
+    #[schemars(extend("x-role" = "tuning"))]
     pub headers_column: Option<String>,
     /// An `int` column that chooses the partition. The default follows from the key, as in the Java client.
+    #[schemars(extend("x-role" = "tuning"))]
     pub partition_column: Option<String>,
     /// A `bool` column. If it is true, the message has a null value.
+    #[schemars(extend("x-role" = "tuning"))]
     pub tombstone_column: Option<String>,
     /// The compression of message batches.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub compression: Compression,
     /// With checkpoints, commits rows in a transaction after each checkpoint. With `false`, rows are sent at once,
     /// and a rollback sends them again.
     #[serde(default = "crate::marker::enabled")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub exactly_once: bool,
 }
 
@@ -111,6 +123,10 @@ impl KafkaSinkOptions {
 
 impl SinkConnector for KafkaSinkOptions {
     const TYPE: &'static str = "kafka";
+
+    fn facts(&self) -> SinkFacts {
+        SinkFacts::appending_to(&self.client.topic)
+    }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let mut errors = self.client.check();

@@ -27,6 +27,7 @@ use self::chunk::{Extra, Layout};
 use super::ClientOptions;
 use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector, field_names, first_error};
+use crate::facts::SourceFacts;
 
 /// Reads a Kafka topic. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -39,39 +40,53 @@ pub struct KafkaSourceOptions {
     #[serde(flatten)]
     pub decode: DecodeOptions,
     /// The registry's `url`, and optionally `username`, `password`, `ca_file`, `subject` and `count_map_entries`.
+    #[schemars(extend("x-role" = "connection"))]
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// The columns that identify a row. With them, the topic is read as a table: as upserts, or as Debezium's events.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]
+    #[schemars(extend("x-role" = "initial"))]
     pub start: Start,
     /// Replaces `start` with a time, or an age such as `"24h"`.
     #[serde(default, deserialize_with = "crate::start::deserialize")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "initial"))]
     pub start_at: Option<Past>,
     /// A consumer group to which acked offsets are committed. A new topology continues from them.
+    #[schemars(extend("x-role" = "target"))]
     pub group: Option<String>,
     /// Stops at the end that each partition has when the source starts.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub bounded: bool,
     /// The action when messages were deleted before they were read, or the topic was recreated or truncated.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub on_loss: OnLoss,
     /// Adds a column with this name that holds the message's key.
+    #[schemars(extend("x-role" = "shape"))]
     pub key_column: Option<String>,
     /// The type of `key_column`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key_type: KeyType,
     /// Adds a `timestamp` column that holds the message's timestamp.
+    #[schemars(extend("x-role" = "shape"))]
     pub timestamp_column: Option<String>,
     /// Adds a `json` column that holds the headers, as an object of strings.
+    #[schemars(extend("x-role" = "shape"))]
     pub headers_column: Option<String>,
     /// Adds an `int` column that holds the partition.
+    #[schemars(extend("x-role" = "shape"))]
     pub partition_column: Option<String>,
     /// Adds an `int` column that holds the offset.
+    #[schemars(extend("x-role" = "shape"))]
     pub offset_column: Option<String>,
     /// Adds a `bool` column that is true for a message with a null value. Without it, such messages are skipped.
+    #[schemars(extend("x-role" = "shape"))]
     pub tombstone_column: Option<String>,
 }
 
@@ -147,6 +162,10 @@ impl KafkaSourceOptions {
 
 impl SourceConnector for KafkaSourceOptions {
     const TYPE: &'static str = "kafka";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(self)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check();

@@ -37,25 +37,33 @@ use self::plan::{MAX_SLOT_BYTES, Plan, Spout, is_slot_character};
 use self::source::CdcSource;
 use super::{check_url, names};
 use crate::connector::{OptionError, SourceConnector};
+use crate::facts::SourceFacts;
 
 /// Follows a PostgreSQL table: reads its rows, and then its inserts, updates and deletions.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PostgresCdcOptions {
     /// The connection URL, as for the sink. Sources with the same `url` share a slot, and read whole transactions.
+    #[schemars(extend("x-role" = "connection"))]
     pub url: Secret,
     /// The password, if it is not in the URL.
+    #[schemars(extend("x-role" = "connection"))]
     pub password: Option<Secret>,
     /// The table, as `TABLE` or `SCHEMA.TABLE`. Names are case-sensitive.
+    #[schemars(extend("x-role" = "target"))]
     pub table: String,
     /// The names and types of the columns to read. A field's `path` names a column that has another name.
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
     /// The fields of the primary key or replica identity. Without a key, the table needs `REPLICA IDENTITY FULL`.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
     /// The replication slot, which is created if needed. Defaults to `squall_TOPOLOGY_DATABASE`.
+    #[schemars(extend("x-role" = "target"))]
     pub slot: Option<String>,
     /// The publication, which is created if needed. Defaults to `squall_TOPOLOGY_DATABASE`.
+    #[schemars(extend("x-role" = "target"))]
     pub publication: Option<String>,
 }
 
@@ -106,6 +114,10 @@ fn shared<T: Clone + PartialEq>(
 
 impl SourceConnector for PostgresCdcOptions {
     const TYPE: &'static str = "postgres-cdc";
+
+    fn facts(&self) -> SourceFacts {
+        super::facts::source(self)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = Vec::from_iter(check_url(&self.url).err());

@@ -2,15 +2,17 @@
 //!
 //! Checkpoints store both. If a target or a hash changed, an unchanged pipeline would look edited.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::Deserialize;
 use serde_json::Value;
-use squall_control::edit::{Choices, PLAN, Plan, review};
+use squall_connectors::facts::OptionRole;
+use squall_control::edit::{Choices, Facts, History, Node, PLAN, Plan, Position, Repeat, Role, review};
 use squall_pipeline::{Submitted, option_schemas};
+use squall_types::topology::rebuild::Writes;
 use squall_types::topology::{StateLayout, Topology};
 
 use super::files::{copy_case, entries, name};
@@ -83,8 +85,31 @@ fn compile(file: &str, sql_revision: u32) -> Topology {
     serde_json::from_value(compiled.deployment.description).unwrap()
 }
 
+/// Returns `true` if the facts that are supplied for a released plan are the connector's own, or more cautious.
+fn agrees(supplied: &Facts, own: &Facts) -> bool {
+    (supplied.history == own.history || supplied.history == History::Live)
+        && (supplied.position == own.position
+            || supplied.position == Position::Unknown
+            || own.history == History::Snapshot)
+        && (supplied.repeat == own.repeat || supplied.repeat == Repeat::Unknown)
+        && (supplied.replay, supplied.keeps_positions, supplied.is_path)
+            == (own.replay, own.keeps_positions, own.is_path)
+}
+
+/// Returns `true` if a node has no target, although its connector has an option that names one.
+fn misses_target(node: &Node, schemas: &BTreeMap<String, Value>) -> bool {
+    let kind = match node.role {
+        Role::Source => "source",
+        Role::Sink if node.sink.writes != Writes::Final => "sink",
+        _ => return false,
+    };
+
+    let mut options = schemas[&format!("{kind} {}", node.kind)]["properties"].as_object().unwrap().values();
+    options.any(|it| OptionRole::of(it) == OptionRole::Target) && node.target.is_none() && node.facts.selects.is_none()
+}
+
 /// Describes each difference between a record and the file of its name in the current folder.
-fn differences(record: &Record) -> Vec<String> {
+fn differences(record: &Record, schemas: &BTreeMap<String, Value>) -> Vec<String> {
     let old: Plan = serde_json::from_value(record.plan.clone()).unwrap();
     let topology = compile(name(&record.file), old.sql_revision);
     let new = PLAN.get(&topology.config).unwrap();
@@ -105,6 +130,15 @@ fn differences(record: &Record) -> Vec<String> {
         Ok(review) if review.is_unchanged => {}
         Ok(review) => found.push(format!("the pipeline looks edited: {:?}", review.notes())),
         Err(refusal) => found.push(format!("the pipeline is refused: {refusal}")),
+    }
+
+    for (released, node) in old.nodes.iter().zip(&new.nodes) {
+        if !agrees(&released.facts, &node.facts) {
+            found.push(format!("`{}` is read with {:?}, but has {:?}", node.name, released.facts, node.facts));
+        }
+        if misses_target(node, schemas) {
+            found.push(format!("`{}` has no target; implement `facts` for its connector", node.name));
+        }
     }
 
     for RecordedLayout { id, version, layout } in &record.layouts {
@@ -132,13 +166,14 @@ fn targets_hashes_and_layouts_are_unchanged() {
         return;
     }
 
+    let schemas = option_schemas();
     let mut changes = Vec::new();
     for record in records() {
         let folder = tempfile::tempdir().unwrap();
         copy_case(root().join(&record.file).parent().unwrap(), folder.path());
         std::env::set_current_dir(&folder).unwrap();
 
-        for difference in differences(&record) {
+        for difference in differences(&record, &schemas) {
             changes.push(format!("{}: {difference}", record.file.display()));
         }
     }

@@ -126,9 +126,10 @@ impl Existing {
             return (diff + "~ rebuild\n", Edit::Rebuild);
         }
 
-        // A review sees through renames, but not through secrets.
-        let is_renamed = has_same_secrets && review.is_some_and(|it| it.is_unchanged && !it.renamed.is_empty());
-        let has_same_logic = (old.logic == source.logic || is_renamed) && reset.is_empty();
+        // A review sees through renames and connections, but not through secrets.
+        let is_harmless = |it: &Review| it.has_same_options || it.is_unchanged && !it.renamed.is_empty();
+        let is_reviewed_as_same = has_same_secrets && review.is_some_and(is_harmless);
+        let has_same_logic = (old.logic == source.logic || is_reviewed_as_same) && reset.is_empty();
         let is_same = has_same_logic && old.files == source.files && old.base_folder == source.base_folder;
         (diff, if is_same { Edit::SameResults } else { Edit::FromNowOn })
     }
