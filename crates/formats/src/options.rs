@@ -89,51 +89,67 @@ pub(crate) fn is_tsv(path: &Path) -> bool {
 pub struct DecodeOptions {
     /// The format of the records. The default is `json`, unless a file ends in `.csv`, `.tsv`, `.avro` or `.parquet`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub format: Option<Format>,
     /// The names and types of the fields. Required except for `text`, `bytes` and `regex`.
     #[serde(skip_serializing_if = "Fields::is_empty")]
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
     /// For `regex`: a regular expression with named groups, or `apache`, `nginx`, `apache-error`, `nginx-error`,
     /// `syslog` or `logfmt`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub pattern: Option<String>,
     /// For `avro` and `protobuf` messages: the `.avsc` or `.proto` file that has their schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub schema_file: Option<PathBuf>,
     /// For `protobuf`: the name of the message in `schema_file`, if it has several.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub message_type: Option<String>,
     /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub timezone: Option<String>,
     /// The CSV delimiter. By default, a file's header or first row decides between comma, semicolon, tab and `|`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub delimiter: Option<char>,
     /// The CSV quote character, or `""` for none. The default is `"`; in TSV, quotes that are not well formed are text.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub quote: Option<String>,
     /// The CSV escape character, such as a backslash. By default, only doubling escapes a quote.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub escape: Option<char>,
     /// The path of a JSON array whose elements are the records, such as `data`. Messages are never split.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub records: Option<String>,
     /// The names of the CSV columns in order, for input that has no header.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-role" = "shape"))]
     pub columns: Vec<String>,
     /// The decimal separator of numbers in text, `.` or `,`. Setting it also allows thousands separators.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub decimal_separator: Option<char>,
     /// For `debezium-json` without schemas: the form of decimals. By default, each field's values decide.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub decimal_encoding: Option<DecimalEncoding>,
     /// Text values that mean null, such as `["NA", "-"]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-role" = "shape"))]
     pub null_values: Vec<String>,
     /// The character encoding, such as `windows-1252`. The default is UTF-8, or UTF-16 after a byte order mark.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
     pub encoding: Option<String>,
     /// The size above which a record is rejected.
+    #[schemars(extend("x-role" = "tuning"))]
     pub max_record_size: Size,
 }
 
@@ -264,13 +280,17 @@ pub struct EncodeOptions {
     /// The format of the records. The default is `csv` for `.csv` and `.tsv` files, and otherwise `json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "written_formats")]
+    #[schemars(extend("x-role" = "shape"))]
     pub format: Option<Format>,
     /// The CSV delimiter. The default is a tab for `.tsv` files, and otherwise a comma.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub delimiter: Option<char>,
     /// Whether CSV files start with a row of column names.
+    #[schemars(extend("x-role" = "tuning"))]
     pub header: bool,
     /// Whether to put `'` before CSV text that a spreadsheet would run as a formula.
+    #[schemars(extend("x-role" = "tuning"))]
     pub escape_formulas: bool,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, SourceSettings, SpoutDeclarer, TimeDomain, TopologyBuilder};
+use squall_connectors::facts::{History, SourceFacts};
 use squall_connectors::registry::{OptionError, SourceConnector};
 use squall_formats::{Fields, Pushdown};
 use squall_operators::{Operator, OperatorError, OperatorInput, OperatorOptions};
@@ -74,13 +75,17 @@ pub struct PythonOptions {
 #[non_exhaustive]
 pub struct PythonSourceOptions {
     /// The path of the Python file.
+    #[schemars(extend("x-role" = "shape"))]
     pub script: PathBuf,
     /// The name of a generator function in the script. It takes a position, and yields pairs of a row and a position.
+    #[schemars(extend("x-role" = "shape"))]
     pub function: String,
     /// The name and type of each column.
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
     /// The files and folders that the script needs, such as modules and models. Paths are relative to its folder.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub files: Vec<String>,
 }
 
@@ -210,6 +215,10 @@ impl OperatorOptions for PythonOptions {
 
 impl SourceConnector for PythonSourceOptions {
     const TYPE: &'static str = "python";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts::new(History::Rewinds)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.spec().map(|spec| spec.output).map_err(|error| vec![error])

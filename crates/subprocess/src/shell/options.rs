@@ -9,6 +9,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
+use squall_connectors::facts::{History, SourceFacts};
 use squall_connectors::registry::{OptionError, SourceConnector};
 use squall_formats::{Fields, Pushdown};
 use squall_operators::{Operator, OperatorError, OperatorInput, OperatorOptions};
@@ -53,21 +54,27 @@ pub struct ShellOptions {
 #[non_exhaustive]
 pub struct ShellSourceOptions {
     /// The program and its arguments, such as `["python3", "sentences.py"]`. No shell interprets them.
+    #[schemars(extend("x-role" = "shape"))]
     pub command: Vec<String>,
     /// The name and type of each value that the spout emits, in order.
+    #[schemars(extend("x-role" = "shape"))]
     pub fields: Fields,
     /// The paths of other files and folders that the program needs, such as modules.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub files: Vec<PathBuf>,
     /// The settings that the program gets as Storm's configuration.
     #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
     pub config: BTreeMap<String, serde_json::Value>,
     /// A process that owes an answer and is silent for this long is restarted. Defaults to `"30s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
+    #[schemars(extend("x-role" = "tuning"))]
     pub timeout: Option<Duration>,
     /// Whether to send further commands before the last one is answered. This is faster, but breaks an asynchronous spout.
     #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
     pub pipelined: bool,
 }
 
@@ -145,6 +152,10 @@ impl ShellSourceOptions {
 
 impl SourceConnector for ShellSourceOptions {
     const TYPE: &'static str = "shell";
+
+    fn facts(&self) -> SourceFacts {
+        SourceFacts::new(History::Acked)
+    }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.component().map(|_| self.fields.columns()).map_err(|error| vec![error])
