@@ -3,11 +3,13 @@
 use rdkafka::Offset;
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::consumer::Consumer;
-use squall::{Result, Timestamp};
+use squall::{Clock, Result, Timestamp};
 use squall_component::source::ReplayedSplit;
+use squall_types::past::Past;
 
 use super::monitor::{Offsets, PROBE_SETTINGS, find_offsets};
 use super::position::{Position, partition_of};
+use super::{KafkaSourceOptions, Start};
 use crate::kafka::ClientOptions;
 use crate::kafka::client::Detached;
 use crate::kafka::link::Link;
@@ -23,15 +25,29 @@ struct Log {
     high: i64,
     /// With `--since`, the first offset from that time on.
     since: Option<i64>,
+    /// The offset that `start` or `start_at` selects now, unless that is the latest.
+    selected: Option<i64>,
+    /// Whether the options alone decide where the source starts, whenever it does.
+    has_fixed_start: bool,
 }
 
-/// Sets the start of each split, and returns the offsets at which they stop.
+/// The range of a replay.
+#[derive(Default)]
+pub(super) struct Bounds {
+    /// The offset at which each partition stops.
+    pub stops: Offsets,
+    /// Whether the options now skip messages that the pipeline has read.
+    pub is_start_later: bool,
+}
+
+/// Sets the start of each split.
 pub(super) fn plan(
-    options: &ClientOptions,
+    source: &KafkaSourceOptions,
     splits: &mut [ReplayedSplit<Position>],
     since: Option<Timestamp>,
     has_arrival_times: bool,
-) -> Result<Offsets> {
+) -> Result<Bounds> {
+    let options = &source.client;
     let topic = options.topic.as_str();
     let probe = Detached::new(options.create_auxiliary(PROBE_SETTINGS).map_err(|fault| fault.message)?);
     let link = probe.context();
@@ -46,7 +62,13 @@ pub(super) fn plan(
     let highs = find(Offset::End)?;
     let firsts = since.map(|time| find(Offset::Offset(time.millis()))).transpose()?;
 
-    let mut stops = Offsets::new();
+    let selections = match crate::start::time(source.start_at, Clock::system().now()) {
+        Some(time) => Some(find(Offset::Offset(time.millis()))?),
+        None => (source.start == Start::Earliest).then(|| lows.clone()),
+    };
+    let has_fixed_start = source.group.is_none() && !matches!(source.start_at, Some(Past::Age(_)));
+
+    let mut bounds = Bounds::default();
     for split in splits {
         let number = partition_of(&split.id)?;
         let is_same = split.end.topic_id.as_ref().zip(link.topic_id()).is_none_or(|(saved, id)| *saved == id);
@@ -55,16 +77,19 @@ pub(super) fn plan(
         };
 
         let since = firsts.as_ref().map(|firsts| firsts.get(&number).copied().unwrap_or(high));
-        let first = first_offset(split, Log { low, high, since })?;
+        let selected = selections.as_ref().map(|offsets| offsets.get(&number).copied().unwrap_or(high));
+        let first = first_offset(split, Log { low, high, since, selected, has_fixed_start })?;
+        bounds.is_start_later |= selected.is_some_and(|selected| first < selected.min(split.end.offset));
+
         if split.start.as_ref().is_none_or(|start| start.offset != first) {
             split.start = Some(Position::new(first, link.topic_id()));
         }
 
         split.records = (split.end.offset - first).cast_unsigned();
         split.stops_itself = true;
-        stops.insert(number, split.end.offset);
+        bounds.stops.insert(number, split.end.offset);
     }
-    Ok(stops)
+    Ok(bounds)
 }
 
 /// Returns the offset from which a partition is replayed.
@@ -76,13 +101,16 @@ fn first_offset(split: &ReplayedSplit<Position>, log: Log) -> Result<i64, String
     match (log.since, start) {
         _ if split.beyond_end > 0 => Err(format!("the last checkpoint has no exact offset for {id}; try again")),
         _ if log.high < end => Err(format!("{id} has lost the messages from offset {} on; {RESET}", log.high)),
-        (None, None) => {
-            Err(format!("the history of {id} is unknown, because no checkpoint records its start; {SINCE}"))
-        }
+        (None, None) => match log.selected {
+            // An older message, or offset 0, shows that none of the selected ones has been deleted.
+            Some(first) if log.has_fixed_start && (first > log.low || log.low == 0) => Ok(first.min(end)),
+            _ => Err(format!("the history of {id} is unknown, because no checkpoint records its start; {SINCE}")),
+        },
         (None, Some(start)) if start < log.low.min(end) => {
             Err(format!("offsets {start} to {} of {id} have been deleted; {SINCE}", log.low - 1))
         }
-        (None, Some(start)) => Ok(start),
+        // Unchanged options never select an earlier offset than they first did.
+        (None, Some(start)) => Ok(log.selected.map_or(start, |selected| selected.min(start))),
         // Without an older message, nothing shows that the deleted ones were older too.
         (Some(first), _) if first == log.low && first < end && start.unwrap_or(0) < first => Err(format!(
             "the oldest message of {id} is newer than --since, and earlier ones have been deleted; pass a later time"
@@ -131,6 +159,10 @@ mod tests {
     use super::*;
 
     fn first(start: Option<i64>, low: i64, high: i64, since: Option<i64>) -> Result<i64, String> {
+        first_in(start, Log { low, high, since, selected: None, has_fixed_start: false })
+    }
+
+    fn first_in(start: Option<i64>, log: Log) -> Result<i64, String> {
         let split = ReplayedSplit {
             id: "t/0".to_owned(),
             start: start.map(|offset| Position::new(offset, None)),
@@ -139,7 +171,20 @@ mod tests {
             records: 0,
             stops_itself: false,
         };
-        first_offset(&split, Log { low, high, since })
+        first_offset(&split, log)
+    }
+
+    #[test]
+    fn a_replay_begins_at_the_configured_start_if_that_is_earlier_or_all_that_is_known() {
+        let log = |low, selected| Log { low, high: 60, since: None, selected: Some(selected), has_fixed_start: true };
+
+        assert_eq!(first_in(Some(20), log(0, 0)), Ok(0));
+        assert_eq!(first_in(Some(20), log(0, 30)), Ok(20));
+        assert_eq!(first_in(None, log(0, 0)), Ok(0));
+        assert_eq!(first_in(None, log(5, 6)), Ok(6));
+
+        assert!(first_in(None, log(5, 5)).unwrap_err().contains("unknown"));
+        assert!(first_in(None, Log { has_fixed_start: false, ..log(0, 0) }).unwrap_err().contains("unknown"));
     }
 
     #[test]

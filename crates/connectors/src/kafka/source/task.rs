@@ -18,10 +18,10 @@ use squall_formats::pool::{self, Results};
 use squall_types::lock;
 
 use super::chunk::Layout;
-use super::monitor::Offsets;
 use super::position::{Fingerprint, Position, partition_of};
 use super::{KafkaSourceOptions, reader, replay};
 use crate::OnLoss;
+use crate::facts::NEW_START_SETTING;
 use crate::loss::Losses;
 use crate::outage::Fault;
 
@@ -186,8 +186,8 @@ pub(super) struct KafkaSource {
     options: Arc<KafkaSourceOptions>,
     layout: Arc<Layout>,
     fields: Vec<String>,
-    /// In a replay, the offset at which each partition stops.
-    stops: Offsets,
+    /// Empty unless this instance replays.
+    bounds: replay::Bounds,
     running: Option<Running>,
 }
 
@@ -206,7 +206,7 @@ struct Running {
 
 impl KafkaSource {
     pub(super) fn new(options: Arc<KafkaSourceOptions>, layout: Arc<Layout>, fields: Vec<String>) -> Self {
-        Self { options, layout, fields, stops: Offsets::new(), running: None }
+        Self { options, layout, fields, bounds: replay::Bounds::default(), running: None }
     }
 
     fn running(&mut self) -> Result<&mut Running> {
@@ -272,6 +272,13 @@ impl Source for KafkaSource {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        // An unchanged age also selects later messages as time passes, so only an edited start is refused.
+        if self.bounds.is_start_later && context.setting(NEW_START_SETTING)? == Some(true) {
+            return Err("the new start is later than the first message that the pipeline has read; pass --since TIME \
+                        to accept a shorter history"
+                .into());
+        }
+
         let waker = context.waker();
         let (jobs, events) = pool::ordered(pool::budget(context.tasks()), move || waker.wake())?;
         let ((stop, stop_signal), (stopped_signal, stopped)) =
@@ -332,7 +339,7 @@ impl Source for KafkaSource {
 
     fn assign(&mut self, split: SplitHandle, id: &str, from: Position) -> Result {
         let number = partition_of(id)?;
-        let replayed = self.stops.get(&number).copied();
+        let replayed = self.bounds.stops.get(&number).copied();
         let running = self.running()?;
         let shared = &running.shared;
         let end = lock(&shared.found).get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
@@ -427,7 +434,7 @@ impl Source for KafkaSource {
     }
 
     fn prepare_replay(&mut self, splits: &mut [ReplayedSplit<Position>], since: Option<Timestamp>) -> Result {
-        self.stops = replay::plan(&self.options.client, splits, since, self.layout.has_arrival_times)?;
+        self.bounds = replay::plan(&self.options, splits, since, self.layout.has_arrival_times)?;
 
         let options = Arc::make_mut(&mut self.options);
         options.group = None;
