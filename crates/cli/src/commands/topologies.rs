@@ -13,6 +13,7 @@ use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration::{self, NotADuration};
 use squall_types::topology::{Checkpoints, Topology};
 
+use super::backup::Waiting;
 use super::listeners::{self, Listener};
 use super::placement::{executor, executors, process, processes, unplaced};
 use super::views::{self, Done};
@@ -34,7 +35,7 @@ pub struct ActivateArgs {
     /// Topology name
     #[arg(required_unless_present = "restored")]
     name: Option<String>,
-    /// Activate all topologies that wait after the restore of a full backup
+    /// Activate all topologies that wait after the restore of a full backup, except those that would overwrite totals
     #[arg(long, conflicts_with = "name")]
     restored: bool,
     #[command(flatten)]
@@ -324,11 +325,8 @@ pub async fn describe(args: &NameArgs, session: &mut Session) -> Result<ExitCode
 
 /// Resumes a topology's spouts, or starts restored topologies.
 pub async fn activate(args: &ActivateArgs, session: &mut Session) -> Result<ExitCode, CliError> {
-    let mut names = Vec::from_iter(args.name.clone());
-    if args.restored {
-        let restored = session.topologies().await?.into_iter().filter(|it| it.state() == v1::TopologyState::Restored);
-        names.extend(restored.map(|it| it.name));
-    }
+    let waiting = if args.restored { Waiting::fetch(session).await? } else { Waiting::default() };
+    let names: Vec<_> = args.name.iter().chain(&waiting.ready).cloned().collect();
 
     let mut applied = None;
     for name in &names {
@@ -341,11 +339,10 @@ pub async fn activate(args: &ActivateArgs, session: &mut Session) -> Result<Exit
         wait::working(session, &args.wait, name, 0).await?;
     }
 
-    let what = match &args.name {
-        Some(name) => format!("{name} is active"),
-        None => format!("activated {} restored topologies", names.len()),
-    };
-    session.show(&Done::new(what, applied))
+    match &args.name {
+        Some(name) => session.show(&Done::new(format!("{name} is active"), applied)),
+        None => session.show(&waiting.into_view(applied)),
+    }
 }
 
 /// Pauses a topology's spouts.

@@ -6,7 +6,9 @@
 
 mod comparison;
 mod facts;
+mod initial;
 mod names;
+mod overwrite;
 mod plan;
 mod rebuild;
 mod refusal;
@@ -19,9 +21,11 @@ use squall_types::topology::settings;
 
 use self::comparison::Comparison;
 pub use self::facts::{Facts, History, Initial, Position, Repeat, Replay, Start};
+use self::initial::{Effects, NEW_START};
 pub use self::names::Assignment;
+pub use self::overwrite::{HeldBack, Overwrite, held_after_restore, may_overwrite, overwritten_after_kill};
 use self::plan::MAX_PLAN_SIZE;
-pub use self::plan::{Node, Output, PLAN, Plan, Role};
+pub use self::plan::{Node, Output, PLAN, Plan, Role, SAVEPOINT_PLAN_FILE};
 use self::rebuild::Modes;
 pub use self::refusal::{Harm, Obstacle, UnsafeEdit};
 
@@ -52,6 +56,8 @@ pub struct Review {
     same_states: Vec<(String, u32)>,
     /// The number of the old version.
     replaces: u64,
+    /// The effects on where sources start.
+    start_warnings: Vec<String>,
     /// The old and new name of each renamed component.
     pub renamed: Vec<(String, String)>,
     /// The components that are reset, from the sources on.
@@ -86,6 +92,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     if choices.from_savepoint && !choices.rebuild {
         rules::check_slots(&comparison)?;
     }
+    let initial = Effects::of(&comparison, &modes, choices.since.is_some())?;
 
     let names =
         |test: &dyn Fn(&Node) -> bool| Vec::from_iter(new.nodes.iter().filter(|it| test(it)).map(|it| it.name.clone()));
@@ -113,7 +120,12 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     comparison.reset.extend(emptied.map(|node| node.name.as_str()));
 
     let mut plan = names::assign(&comparison, choices.version);
+    for node in &mut plan.nodes {
+        node.started_with = initial.started_with.get(&node.name).cloned();
+        node.has_new_start = initial.new_starts.contains(&node.name);
+    }
     record_rebuild(&mut plan, &comparison, choices, &modes, is_unchanged);
+
     Ok(Review {
         plan,
         same_states,
@@ -124,6 +136,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
         has_same_options: is_unchanged && old.options.is_some() && old.options == new.options,
         rebuilds: choices.rebuild,
         replaces: choices.version,
+        start_warnings: initial.warnings,
         deletes_stale,
     })
 }
@@ -169,6 +182,7 @@ fn record_rebuild(
             node.reset_before = old.map(|old| old.reset);
         } else if let Some(old) = old.filter(|_| is_unchanged) {
             node.mode = old.mode;
+            node.has_new_start = old.has_new_start;
             node.reset_before = old.reset_before;
         }
 
@@ -209,9 +223,10 @@ impl Review {
         renamed.chain(partial).chain(self.warnings()).collect()
     }
 
-    /// Describes the effects of a reset, a rebuild and the deletion of stale keys.
+    /// Describes the effects of a reset, a new start, a rebuild and the deletion of stale keys.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.reset_warning());
+        warnings.extend(self.start_warnings.iter().cloned());
         warnings.extend(self.plan.outdated.iter().cloned());
 
         if self.rebuilds {
@@ -269,6 +284,7 @@ impl Review {
                 config.remove(settings::SAME_STATE.key());
                 config.remove(PART.key());
                 config.remove(DELETE_STALE.key());
+                config.remove(NEW_START.key());
             }
 
             let id = component.get("id").and_then(serde_json::Value::as_str).map(str::to_owned);

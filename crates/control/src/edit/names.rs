@@ -11,6 +11,7 @@ use squall_types::topology::settings::{SAME_STATE, STORED_NAME, WRITE_AFTER_CHEC
 
 use super::comparison::Comparison;
 use super::facts::History;
+use super::initial::NEW_START;
 use super::plan::{Node, PLAN, Plan, Role, split_name};
 
 /// A setting that a review gives to a topology.
@@ -129,9 +130,11 @@ pub(super) fn settings<'a>(
         let part = rebuild_part(&nodes, id).map(|part| (PART.key(), json!(part)));
         let defers = nodes.get(id).filter(|node| node.is_deferred).map(|_| (WRITE_AFTER_CHECKPOINT.key(), true.into()));
         let deletes = deletes_stale.iter().find(|sink| *sink == id).map(|_| (DELETE_STALE.key(), replaces.into()));
+        let source = nodes.get(split_name(id).0).filter(|node| node.has_new_start);
+        let start = source.map(|_| (NEW_START.key(), true.into()));
 
         let assign = |(key, value)| Assignment { component: Some(id.to_owned()), key, value };
-        assignments.extend([name, version, part, defers, deletes].into_iter().flatten().map(assign));
+        assignments.extend([name, version, part, defers, deletes, start].into_iter().flatten().map(assign));
     }
     assignments
 }

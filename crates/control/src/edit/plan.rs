@@ -10,11 +10,14 @@ use squall_types::setting::Setting;
 use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput};
 use squall_types::topology::settings;
 
-use super::facts::{Facts, Start, is_default};
+use super::facts::{Facts, Initial, Start, is_default};
 use super::released;
 
 /// The topology setting that holds a pipeline's [`Plan`].
 pub const PLAN: Setting<Plan> = Setting::new(settings::PLAN.key());
+
+/// The name of the file in a pipeline request that has the plan of the request's savepoint, or `null`.
+pub const SAVEPOINT_PLAN_FILE: &str = "squall-savepoint.plan";
 
 /// The most nodes and inputs of a plan that is compared.
 pub(super) const MAX_PLAN_SIZE: usize = 4_096;
@@ -155,6 +158,12 @@ pub struct Node {
     /// The facts of a source or sink.
     #[serde(skip_serializing_if = "is_default")]
     pub facts: Facts,
+    /// The initial options with which a source started, if the file now has others. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_with: Option<Initial>,
+    /// Whether the plan's rebuild replays a source from an edited start. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_new_start: bool,
     /// Its part in the plan's rebuild. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: Option<Mode>,

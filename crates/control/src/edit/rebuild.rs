@@ -6,6 +6,7 @@ use squall_types::topology::rebuild::{Mode, Writes};
 
 use super::comparison::Comparison;
 use super::facts::{History, Replay};
+use super::initial;
 use super::plan::{Node, Output, Plan, Role, split_name};
 use super::refusal::Obstacle;
 
@@ -43,7 +44,8 @@ pub(super) fn plan<'a>(
     // The slot may have moved on since a savepoint.
     let must_load =
         |node: &Node| comparison.has_new_slot(node) || from_savepoint && node.facts.history == History::Snapshot;
-    let changed = &names(&|node| !comparison.is_unchanged(node) || must_load(node)) & &existing;
+    let is_changed = |node: &Node| !comparison.is_unchanged(node) || must_load(node) || moves_start(comparison, node);
+    let changed = &names(&is_changed) & &existing;
 
     // If one source loads its table again, so do all that share its reader.
     let reloaded = plan.nodes.iter().filter(|node| changed.contains(node.name.as_str()));
@@ -67,6 +69,11 @@ pub(super) fn plan<'a>(
         return Err(Obstacle::NoTopic);
     }
     Ok(planner.modes)
+}
+
+/// Returns `true` if a replay would read a source from another start than before.
+fn moves_start(comparison: &Comparison<'_>, node: &Node) -> bool {
+    node.facts.replay == Replay::Since && initial::has_new_start(comparison, node)
 }
 
 /// Returns `true` if a node in this mode starts without its state.
@@ -160,6 +167,11 @@ impl Planner<'_, '_> {
             }
             Some(old) if old.framing != node.framing || old.output != node.output => Err(Obstacle::Framing { name }),
             Some(_) if self.has_since && node.output != Output::Appends => Err(Obstacle::PartialTable { name }),
+            Some(old)
+                if !self.has_since && moves_start(self.comparison, node) && !initial::may_start_earlier(old, node) =>
+            {
+                Err(Obstacle::LaterStart { name })
+            }
             Some(_) => Ok(Mode::Replay),
         }
     }

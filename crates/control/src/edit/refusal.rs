@@ -32,6 +32,14 @@ pub enum UnsafeEdit {
         /// The bolt.
         name: String,
     },
+    /// A source is reset and has a new start, but its server still has its position.
+    #[error("a reset cannot apply the new start of `{name}`, because its server keeps the position of its `{option}`")]
+    KeptPosition {
+        /// The source.
+        name: String,
+        /// The option that names the position.
+        option: String,
+    },
     /// Several old or new components have the same definition.
     #[error("cannot tell whether `{name}` is the renamed `{}`", candidates.join("` or `"))]
     AmbiguousRename {
@@ -108,6 +116,8 @@ pub enum Obstacle {
     NewSource { name: String },
     #[error("`{name}` has another format, or a `key` was added or removed, so its positions do not apply")]
     Framing { name: String },
+    #[error("the new start of `{name}` is later than the old one, or its release cannot replay from there")]
+    LaterStart { name: String },
     #[error("`{name}` uses {feature}, so a replay would not repeat its results")]
     Clock { name: String, feature: String },
     #[error("`{name}` reads replayed rows and also `{input}`, which is not replayed")]
@@ -134,6 +144,10 @@ impl Obstacle {
             Self::NoCheckpoints => "add `[checkpoints]` to the file, in an update of its own".to_owned(),
             Self::NoPlan => "run the unchanged file once without --rebuild".to_owned(),
             Self::NoTopic | Self::Ranks { .. } => "remove --since".to_owned(),
+            Self::LaterStart { .. } => {
+                "pass --since TIME, or restore the old start; for an earlier start on release 0.4, pass --upgrade"
+                    .to_owned()
+            }
             Self::Unreached { name } => format!("also pass --reset {name}"),
             Self::Alert { name } => format!("also pass --reset {name}, which forgets them without resolving them"),
             Self::Log { name } | Self::Windows { name } => {
@@ -184,7 +198,12 @@ impl UnsafeEdit {
                         "{rename}repeat the command with --rebuild, which computes the results again from the history \
                          (--delete-stale also deletes the keys that they lack); or empty the targets and pass --reset {reset}"
                     ),
-                    Some(it @ (Obstacle::Alert { .. } | Obstacle::Log { .. } | Obstacle::Windows { .. })) => {
+                    Some(
+                        it @ (Obstacle::Alert { .. }
+                        | Obstacle::LaterStart { .. }
+                        | Obstacle::Log { .. }
+                        | Obstacle::Windows { .. }),
+                    ) => {
                         format!("{rename}repeat the command with --rebuild; because {it}, {}", it.next_step())
                     }
                     Some(obstacle) => format!(
@@ -206,6 +225,7 @@ impl UnsafeEdit {
                 "give each renamed component its old name, as in renamed_from = {:?}",
                 candidates.first().map_or("", String::as_str)
             ),
+            Self::KeptPosition { name, option } => format!("also give `{name}` a new `{option}`"),
             Self::TooLarge => "split it into several pipelines".to_owned(),
             Self::UnknownRename { .. } => "correct or remove `renamed_from`".to_owned(),
             Self::UnknownReset { name, known } => match nearest(name, known.iter().map(String::as_str)) {

@@ -67,6 +67,14 @@ impl Pipeline {
         Ok(self.describe_local(topology))
     }
 
+    /// Returns the plan from which the pipeline's edits are classified. Its relative paths are not resolved.
+    ///
+    /// # Errors
+    /// Fails if a component cannot be built.
+    pub fn plan(&self) -> Result<squall_control::edit::Plan, InvalidFile> {
+        Ok(self.edit_plan(self.build(1, Target::Resumable)?.topology()))
+    }
+
     /// Applies the runtime's own validation, which also covers the names of fields.
     pub(crate) fn validate_topology(&self) -> Result<(), InvalidFile> {
         let invalid = self.build(1, Target::Local)?.build().err();

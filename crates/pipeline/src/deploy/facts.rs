@@ -9,6 +9,7 @@ use squall_types::past::Past;
 
 use super::portable::Writer;
 use super::released;
+use crate::document;
 use crate::document::write::inline;
 use crate::model::{Component, Pipeline};
 use crate::options::property;
@@ -43,7 +44,7 @@ impl Pipeline {
         let schema = self.connector_schema("spout", &source.id);
         let mut values = BTreeMap::new();
 
-        for option in self.options_of("spout", &source.id).into_iter().flat_map(|node| node.entries()) {
+        for option in self.options_of("spout", &source.id).into_iter().flat_map(document::Node::entries) {
             let Some(declared) = property(&schema, &option.key) else { continue };
             let is_default = option.node.as_text().is_some_and(|text| declared["default"] == text);
 

@@ -12,4 +12,5 @@ mod secrets;
 mod site;
 mod sql_files;
 mod staging;
+mod totals;
 mod tutorial;

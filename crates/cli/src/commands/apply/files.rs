@@ -3,13 +3,16 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use squall_control::edit::SAVEPOINT_PLAN_FILE;
 use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
+use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use tempfile::{NamedTempFile, TempPath};
 
 use super::refusal;
 use crate::client::package::Package;
 use crate::client::{Session, upload};
+use crate::commands::checkpoints::{LastSavepoint, PIECE_BYTES};
 use crate::commands::pipeline::{is_topology_file, read};
 use crate::error::CliError;
 
@@ -26,9 +29,11 @@ pub(super) struct File {
     pub name: String,
     pub request: v1::PipelineRequest,
     pub pipeline: Pipeline,
+    /// Whether the request has a savepoint.
+    pub resumes: bool,
     large: Vec<(String, Package)>,
     /// Holds the generated files among `large`, such as the archives of folders.
-    _generated: Vec<TempPath>,
+    generated: Vec<TempPath>,
 }
 
 fn write_temporary(contents: &[u8]) -> Result<TempPath, CliError> {
@@ -146,7 +151,25 @@ impl File {
         }
 
         let name = pipeline.name().to_owned();
-        Ok(Self { path: path.to_owned(), name, request, pipeline, large, _generated: generated })
+        Ok(Self { path: path.to_owned(), name, request, pipeline, resumes: false, large, generated })
+    }
+
+    /// Makes a new pipeline start from a savepoint.
+    pub(super) fn attach_savepoint(&mut self, savepoint: LastSavepoint) -> Result<(), CliError> {
+        let bytes = savepoint.file.metadata().map_err(unreadable(&savepoint.file))?.len();
+
+        for number in 0..bytes.div_ceil(PIECE_BYTES) {
+            let name = savepoint_attachment(number as usize);
+            let piece = Package::of_piece(&savepoint.file, number * PIECE_BYTES..(number + 1) * PIECE_BYTES)?;
+            self.request.blobs.insert(name.clone(), piece.id.to_string());
+            self.large.push((name, piece));
+        }
+
+        let plan = savepoint.manifest.plan.unwrap_or_default().to_string();
+        self.request.files.insert(SAVEPOINT_PLAN_FILE.to_owned(), plan.into());
+        self.generated.push(savepoint.file);
+        self.resumes = true;
+        Ok(())
     }
 
     /// Stores the files that are too large for the request. The masters delete those that no pipeline comes to use.

@@ -3,6 +3,7 @@
 mod files;
 mod prune;
 mod report;
+mod resume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ use super::pipeline::pair;
 use super::views;
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Output, Session, pipelines};
-use crate::commands::checkpoints::EditArgs;
+use crate::commands::checkpoints::{EditArgs, EmptyStartArgs};
 use crate::error::{CliError, report};
 use crate::output::write;
 
@@ -52,6 +53,12 @@ pub struct ApplyArgs {
     upgrade: bool,
     #[command(flatten)]
     edit: EditArgs,
+    /// Start each new pipeline from the last checkpoint of the killed one with its name, or with the name KILLED
+    #[arg(long, value_name = "KILLED", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(conflicts_with = "start_empty")]
+    resume: Option<String>,
+    #[command(flatten)]
+    empty_start: EmptyStartArgs,
     /// Folder on the workers against which relative data paths are resolved [default: the current folder]
     #[arg(long, value_name = "DIR")]
     base_folder: Option<String>,
@@ -153,9 +160,13 @@ impl ApplyArgs {
 pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let output = session.settings.output;
     let mut failures = Failures { output, first: None };
-    let files = args.load(&mut failures)?;
+    let mut files = args.load(&mut failures)?;
     if let Some(code) = failures.end("nothing was changed") {
         return Ok(code);
+    }
+
+    if let Some(from) = &args.resume {
+        Box::pin(resume::attach(session, &mut files, from)).await?;
     }
 
     let mut changes = Vec::new();
@@ -168,6 +179,8 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     if let Some(code) = failures.end("nothing was changed") {
         return Ok(code);
     }
+
+    Box::pin(check_starts(args, session, &files, &changes)).await?;
 
     let pruned = match args.group.as_ref().filter(|_| args.prune) {
         Some(group) => prune::find(session, group, &changes).await?,
@@ -230,6 +243,23 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
 
     session.show(&report)?;
     Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
+}
+
+/// Refuses a new pipeline that would overwrite the totals of a killed one.
+async fn check_starts(
+    args: &ApplyArgs,
+    session: &mut Session,
+    files: &[File],
+    changes: &[v1::PipelineChange],
+) -> Result<(), CliError> {
+    let mut empty = Vec::new();
+    for (file, change) in files.iter().zip(changes) {
+        resume::check_planned(file, change)?;
+        if change.action() == Action::Create && !file.resumes {
+            empty.push((file.name.clone(), file.pipeline.plan()?));
+        }
+    }
+    args.empty_start.check(session, empty).await
 }
 
 /// Prints the warnings of a change, except those that the diff of its `preview` has shown.

@@ -30,6 +30,7 @@ impl Report {
         for change in self.changes.iter().filter(|change| change.action() != Action::None) {
             let class = match change.edit() {
                 Edit::Unspecified => "",
+                _ if change.action() == Action::Create => ": continues from the killed pipeline's checkpoint",
                 Edit::SameResults => ": the results stay the same",
                 Edit::Rebuild => ": computes its results again",
                 Edit::FromNowOn => ": applies from now on; earlier output stays as it is",

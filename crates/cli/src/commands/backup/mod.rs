@@ -5,6 +5,7 @@ mod bucket;
 mod full;
 mod report;
 mod restore;
+mod waiting;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use tonic::Response;
 
 pub use bucket::BucketArgs;
 pub use restore::{Backup, FullBackup, SecretsArgs};
+pub use waiting::Waiting;
 
 use crate::client::{Deadline, Session};
 use crate::error::CliError;

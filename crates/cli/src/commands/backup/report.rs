@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use squall_control::edit::{Facts, History, PLAN, Repeat, Role};
+use squall_control::edit::{Facts, History, PLAN, Repeat, Role, held_after_restore};
 use squall_control::{Deployed, State};
 use squall_types::cluster::TopologyName;
 
@@ -33,6 +33,8 @@ struct TopologyReport {
     start: String,
     /// The time from which output is written again. `None` unless the topology starts from a checkpoint.
     repeats_since: Option<String>,
+    /// The reason why `activate --restored` does not start it.
+    held_back: Option<String>,
     /// The sources that need attention.
     sources: BTreeMap<String, String>,
     sinks: BTreeMap<String, String>,
@@ -68,7 +70,13 @@ fn describe(topology: &Deployed, saved: Option<&Saved>) -> TopologyReport {
     };
     let note = |(name, facts): &Endpoint| Some((name.clone(), source_note(facts.as_ref()?, since.as_deref()?)?));
 
+    let held_back = match &repeats {
+        Repeats::Nothing => None,
+        _ => held_after_restore(topology.shape().checked().topology(), since.is_some()),
+    };
+
     TopologyReport {
+        held_back: held_back.map(|reason| reason.to_string()),
         name: topology.name().to_string(),
         was: if topology.is_restored() { "restored".to_owned() } else { topology.lifecycle().phase().to_string() },
         start,
@@ -157,6 +165,7 @@ impl View for Report {
             let was = if it.was == "active" { String::new() } else { format!(" (was {})", it.was) };
             lines.push(String::new());
             lines.push(format!("{}{was}: {}", it.name, it.start));
+            lines.extend(it.held_back.iter().map(|reason| format!("  held back until it is named: {reason}")));
             lines.extend(it.sources.iter().map(|(name, note)| format!("  source {name}: {note}")));
             lines.extend(it.sinks.iter().map(|(name, effect)| format!("  sink {name}: {effect}")));
         }

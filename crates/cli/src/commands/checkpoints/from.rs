@@ -15,7 +15,7 @@ use crate::commands::views;
 use crate::error::{CliError, PipelineError};
 
 /// The size of the attachments in which a savepoint is shipped. This is the default of the masters' `limits.package`.
-const PIECE_BYTES: u64 = 1 << 30;
+pub const PIECE_BYTES: u64 = 1 << 30;
 
 /// The savepoint that a topology starts from.
 #[derive(clap::Args)]

@@ -1,15 +1,20 @@
-//! Lists and deletes the checkpoints that the masters keep for killed topologies.
+//! Lists, reads and deletes the checkpoints that the masters keep for killed topologies.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use squall_control::edit::Plan;
 use squall_proto::v1;
 use squall_proto::v1::checkpoints_client::CheckpointsClient;
-use squall_runtime::checkpoint::format::{Checkpoint, Head};
-use squall_types::duration;
+use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_last_savepoint, write_savepoint};
 use squall_types::topology::Checkpoints;
+use squall_types::{codes, duration};
+use tempfile::{NamedTempFile, TempPath};
 
+use super::earlier_plan::plan_in;
+use super::masters::MastersStore;
 use super::source::no_checkpoint;
 use crate::client::{Client, Session};
 use crate::commands::top::LARGEST;
@@ -40,6 +45,57 @@ pub(super) async fn find(session: &mut Session, name: &str, id: &str) -> Result<
         "the masters keep no checkpoint{which} of a killed topology {name}; if it is still stopping, wait until it is \
          gone from `squall list`"
     )))
+}
+
+/// Returns the name and the plan of each killed pipeline whose checkpoint is kept, newest first.
+pub(super) async fn plans(session: &mut Session) -> Result<Vec<(String, Plan)>, CliError> {
+    let kept = match fetch(session, None).await {
+        // Older masters keep nothing.
+        Err(CliError::Refused(it)) if it.grpc == tonic::Code::Unimplemented || it.code == codes::LEVEL_OUT_OF_REACH => {
+            return Ok(Vec::new());
+        }
+        listed => listed?.checkpoints,
+    };
+
+    let mut plans = Vec::new();
+    for killed in kept.into_iter().rev() {
+        let Some(latest) = Head::decode(&killed.head)?.latest else { continue };
+        let name = killed.topology.clone();
+
+        let store = Arc::new(MastersStore::of_killed(killed, Client::new(&session.settings)?));
+        plans.extend(plan_in(&Manifest::read(store, &latest).await?).map(|plan| (name, plan)));
+    }
+    Ok(plans)
+}
+
+/// A copy of a killed topology's checkpoint.
+pub struct LastSavepoint {
+    /// The savepoint, which only its owner can read.
+    pub file: TempPath,
+    /// Its manifest.
+    pub manifest: Manifest,
+    /// Whether the topology stopped at this checkpoint. Otherwise it has read and written more.
+    pub is_final: bool,
+}
+
+/// Copies the checkpoint of the last killed topology named `name`, if the masters keep one.
+pub async fn last_savepoint(session: &mut Session, name: &str) -> Result<Option<LastSavepoint>, CliError> {
+    let Some(killed) = fetch(session, Some(name)).await?.checkpoints.pop() else { return Ok(None) };
+    let incomplete = || no_checkpoint(format!("{name} was killed before any checkpoint had all its output committed"));
+    let checkpoint = usable(&killed).ok_or_else(incomplete)?;
+    let is_final = Head::decode(&killed.head)?.at_rest;
+
+    let store = Arc::new(MastersStore::of_killed(killed, Client::new(&session.settings)?));
+    let mut file =
+        NamedTempFile::new().map_err(|source| CliError::System { what: "write a temporary file", source })?;
+    let written = if is_final {
+        write_savepoint(store.clone(), &checkpoint, &mut file).await
+    } else {
+        write_last_savepoint(store.clone(), &checkpoint, &mut file).await
+    };
+
+    let manifest = written.map_err(|error| store.take_failure().unwrap_or_else(|| error.into()))?;
+    Ok(Some(LastSavepoint { file: file.into_temp_path(), manifest, is_final }))
 }
 
 /// Prints the checkpoints of all killed topologies, or of those with one name.

@@ -2,6 +2,7 @@
 
 mod earlier_plan;
 mod edit;
+mod empty_start;
 mod from;
 mod killed;
 mod list;
@@ -12,8 +13,9 @@ mod state;
 
 pub use earlier_plan::{Earlier, latest_manifest, plan_in, review};
 pub use edit::EditArgs;
-pub use from::FromArgs;
-pub use killed::advice as advice_on_kill;
+pub use empty_start::EmptyStartArgs;
+pub use from::{FromArgs, PIECE_BYTES};
+pub use killed::{LastSavepoint, advice as advice_on_kill, last_savepoint};
 pub use list::{ListArgs, run as list};
 pub use masters::MastersStore;
 pub use savepoint::{SavepointArgs, run as savepoint};

@@ -75,15 +75,11 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
     let reviewing = move || {
         let old_plan = old_plan.as_ref().unwrap_or(&plan);
         let choices = Choices {
-            reset: &options.reset,
             rebuild: rebuild.is_some(),
-            since: rebuild
-                .and_then(|it| it.since_ms)
-                .map(|ms| Timestamp::from_millis(i64::try_from(ms).unwrap_or(i64::MAX))),
-            delete_stale: options.delete_stale,
-            from_savepoint: false,
+            since: since(rebuild),
             discards_state: options.in_place && !old_plan.has_checkpoints,
             version: old.map_or(0, |old| old.version.get()),
+            ..choices(&options)
         };
 
         let review = edit::review(old_plan, &plan, choices).map_err(|it| refusal(&it, &it.next_step()))?;
@@ -97,6 +93,48 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
     }
     header.description = description;
     Ok(Reviewed { review: Some(review), unchecked })
+}
+
+/// Reviews a new pipeline that continues from a savepoint, and writes the stored names into its description.
+///
+/// `old` is the savepoint's plan. Releases before 0.4 recorded none, so their state is assumed to be the pipeline's own.
+pub(super) async fn review_savepoint(
+    core: &Core,
+    old: Option<Plan>,
+    description: &mut Value,
+    options: v1::SubmitOptions,
+) -> Answer<Review> {
+    let new = PLAN.get(&read::topology(&description.to_string())?.config).filter(|plan| plan.has_checkpoints);
+    let new = new.ok_or_else(|| Fault::field("text", "only a pipeline with checkpoints can continue from one"))?;
+    if options.rebuild.is_some() && old.is_none() {
+        return Err(refusal(&Obstacle::NoPlan.into(), "resume the pipeline without --rebuild first"));
+    }
+
+    let reviewing = move || {
+        let choices = Choices { from_savepoint: true, ..choices(&options) };
+        edit::review(old.as_ref().unwrap_or(&new), &new, choices).map_err(|it| refusal(&it, &it.next_step()))
+    };
+    let review = alone(core, reviewing).await?;
+
+    if review.plan().has_stored_names() {
+        core.read().require_level(Supported::STORED_NAMES)?;
+    }
+    review.write(description);
+    Ok(review)
+}
+
+fn choices(options: &v1::SubmitOptions) -> Choices<'_> {
+    Choices {
+        reset: &options.reset,
+        rebuild: options.rebuild.is_some(),
+        since: since(options.rebuild),
+        delete_stale: options.delete_stale,
+        ..Choices::default()
+    }
+}
+
+fn since(rebuild: Option<v1::Rebuild>) -> Option<Timestamp> {
+    Some(Timestamp::from_millis(i64::try_from(rebuild?.since_ms?).unwrap_or(i64::MAX)))
 }
 
 /// Returns a description's name and topology, and its JSON object.

@@ -73,4 +73,8 @@ fn a_restore_knows_what_is_lost_and_repeated() {
     assert_eq!(plan(TOTALS).nodes[0].facts.history, History::Rewinds);
     assert_eq!(plan(&queue()).nodes[0].facts.history, History::Acked);
     assert_eq!(plan(TOTALS).nodes[2].facts.repeat, Repeat::Replaces);
+
+    assert_eq!(edit::held_after_restore(&topology(TOTALS), true), None);
+    let held_back = edit::held_after_restore(&topology(&queue()), true).unwrap().to_string();
+    assert!(held_back.contains("totals in `out`") && held_back.contains("`sales` cannot be read again"), "{held_back}");
 }

@@ -15,6 +15,7 @@ use squall_types::codes;
 use squall_types::topology::Topology;
 
 use super::runtimes;
+use super::savepoint::Savepoint;
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::services::pipeline_input::{self as input, Input};
@@ -151,6 +152,7 @@ impl Draft {
     }
 
     async fn from_text(core: &Core, request: &v1::PipelineRequest, mut input: Input) -> Answer<Self> {
+        let savepoint = Savepoint::take(&mut input)?;
         let workspace = input.stage(core).await?;
         let mut compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
         let topology = read::topology(&compiled.description.to_string())?;
@@ -163,16 +165,20 @@ impl Draft {
             _ => (runtimes::newest(&core.read(), &own, &tags(&topology))?, own.package),
         };
 
+        // A repeated request finds the pipeline that it has created.
+        let savepoint = savepoint.filter(|_| existing.is_none());
+
+        let revision = |it: &Topology| PLAN.get(&it.config).unwrap_or_default().sql_revision;
+        let of_existing = existing.as_ref().map(|it| revision(it.topology.shape().checked().topology()));
+        let of_state = of_existing.or(savepoint.as_ref().map(Savepoint::sql_revision));
+        input.request.sql_revision = of_state.filter(|old| request.rebuild.is_none() && *old != revision(&topology));
+        input.request.reset.clone_from(&request.reset);
+
         // Only the first compilation gives the name, and so the inputs that an existing pipeline fixes.
         if let Some(existing) = &existing {
             let salt = existing.hidden.as_ref().filter(|it| !it.values.is_empty()).map(|it| it.salt);
             input.request.salt = salt.unwrap_or(input.request.salt);
             input.request.may_compact = existing.source.as_ref().is_some_and(|it| it.may_compact);
-
-            let revision = |it: &Topology| PLAN.get(&it.config).unwrap_or_default().sql_revision;
-            let old = revision(existing.topology.shape().checked().topology());
-            input.request.sql_revision = (request.rebuild.is_none() && old != revision(&topology)).then_some(old);
-            input.request.reset.clone_from(&request.reset);
 
             if compiler != own.package {
                 input::copy_blob(core, compiler, &workspace.program(), 0o700)
@@ -182,6 +188,8 @@ impl Draft {
             } else if salt.is_some() || !input.request.may_compact || input.request.sql_revision.is_some() {
                 compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
             }
+        } else if input.request.sql_revision.is_some() {
+            compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
         }
         drop(workspace);
 
@@ -207,14 +215,7 @@ impl Draft {
             review = edits::review(core, &mut update).await?.review;
         }
 
-        let old_group = existing.as_ref().map_or("", Existing::group);
-        let origin = Origin {
-            release: runtime.release.to_string(),
-            group: if request.group.is_empty() { old_group } else { &request.group }.to_owned(),
-            has_text: true,
-            is_compact: compiled.is_compact,
-            secrets: compiled.secrets.iter().filter_map(|name| name.parse().ok()).collect(),
-        };
+        let origin = origin(request, &compiled, &runtime, existing.as_ref());
         let (diff, edit) = match &existing {
             Some(existing) => existing.compare(&source, &hidden, review.as_ref()),
             None => (diff::sources(&Source::default(), &source), Edit::Unspecified),
@@ -226,7 +227,11 @@ impl Draft {
         let options = header.options.get_or_insert_default();
         let activates = existing.as_ref().map(|it| it.adapt(options, &source, edit)).transpose()?.unwrap_or(false);
         let targets = Vec::from_iter(source.targets);
-        let change = v1::PipelineChange { diff, edit: edit.into(), targets, ..Default::default() };
+        let mut change = v1::PipelineChange { diff, edit: edit.into(), targets, ..Default::default() };
+        if let Some(savepoint) = savepoint {
+            savepoint.resume(core, &mut compiled.description, options, &mut change).await?;
+        }
+
         let draft = Self { name, change, header, origin, contents: input.contents, activates };
         Ok(draft.complete(compiled.description, &runtime, existing.as_ref()))
     }
@@ -291,6 +296,22 @@ impl Draft {
             change.set_action(Action::Update);
         }
         self
+    }
+}
+
+fn origin(
+    request: &v1::PipelineRequest,
+    compiled: &Compiled,
+    runtime: &Runtime,
+    existing: Option<&Existing>,
+) -> Origin {
+    let old_group = existing.map_or("", Existing::group);
+    Origin {
+        release: runtime.release.to_string(),
+        group: if request.group.is_empty() { old_group } else { &request.group }.to_owned(),
+        has_text: true,
+        is_compact: compiled.is_compact,
+        secrets: compiled.secrets.iter().filter_map(|name| name.parse().ok()).collect(),
     }
 }
 

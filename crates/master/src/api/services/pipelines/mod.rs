@@ -2,11 +2,13 @@
 
 mod draft;
 mod runtimes;
+mod savepoint;
 
 use std::sync::Arc;
 
+use squall_control::edit::{PLAN, may_overwrite};
 use squall_control::{Command, Deployed, Origin, Refusal, State, Subject, Supported};
-use squall_proto::v1::pipeline_change::Action;
+use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_proto::v1::{self, pipelines_server::Pipelines};
 use squall_types::Code;
 use squall_types::cluster::Revision;
@@ -60,6 +62,7 @@ impl PipelinesService {
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
             draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
             draft.change.warnings.extend(shared_targets(&state, &draft.change));
+            draft.change.warnings.extend(unused_checkpoint(&state, &draft));
         }
         Ok(draft)
     }
@@ -137,6 +140,22 @@ fn shared_targets(state: &State, change: &v1::PipelineChange) -> Vec<String> {
         Some(format!("{other} already writes to {target}; if {} is a copy of it, rows arrive twice", change.name))
     };
     change.targets.iter().filter_map(warning).collect()
+}
+
+/// Returns a warning if a new pipeline starts empty, although a killed one of its name may have left totals behind.
+///
+/// The CLI reads that pipeline's checkpoint, and refuses such a start. Other clients get only this warning.
+fn unused_checkpoint(state: &State, draft: &Draft) -> Option<String> {
+    let name = &draft.name;
+    let is_kept = state.killed_checkpoints().iter().any(|it| it.topology == *name);
+    if !is_kept || draft.change.edit() != Edit::Unspecified {
+        return None;
+    }
+
+    let plan = PLAN.get(&read::topology(&draft.header.description).ok()?.config)?;
+    may_overwrite(&plan).then(|| {
+        format!("{name} counts from zero, and does not use the checkpoint of the killed {name}; `squall apply --resume` does")
+    })
 }
 
 #[tonic::async_trait]
