@@ -14,7 +14,7 @@ use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
-use super::checkpoints::{EditArgs, FromArgs};
+use super::checkpoints::{EditArgs, EmptyStartArgs, FromArgs};
 use super::pipeline::{self, Prepared, pair};
 use super::placement::{executor, named, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
@@ -50,6 +50,8 @@ pub struct TopologyArgs {
     set: Vec<(String, String)>,
     #[command(flatten)]
     from: FromArgs,
+    #[command(flatten)]
+    empty_start: EmptyStartArgs,
     /// Start with the sources paused
     #[arg(long)]
     inactive: bool,
@@ -172,6 +174,10 @@ impl TopologyArgs {
             [(Policy::WINDOW, self.autoscale_window), (Policy::SHRINK_AFTER, self.autoscale_shrink_after)]
         {
             value.into_iter().for_each(|value| prepared.submission.set(key, duration::format(value).into()));
+        }
+
+        if self.from.path().is_none() {
+            Box::pin(self.empty_start.check_submission(session, &prepared.submission)).await?;
         }
 
         // The masters review an update.
