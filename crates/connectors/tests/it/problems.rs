@@ -152,7 +152,7 @@ fn a_closed_port_is_unreachable() {
     let redis = json!({ "type": "redis", "server": address, "stream": "s" });
     let registry = json!({ "format": "avro", "schema_registry": { "url": http } });
 
-    let runs = [
+    let runs = vec![
         Run::source(kafka.clone()),
         Run::idle_sink(kafka.clone()),
         Run::source(with(mqtt.clone(), json!({ "topics": ["t"], "client_id": "c" }))),

@@ -72,7 +72,7 @@ pub(super) async fn connect(url: &Secret, password: Option<&Secret>, mode: Mode)
             Ok(Ok(client)) => return Ok(client),
             Ok(Err(fault)) => faults.push(fault),
             Err(_) => {
-                faults.push(Fault::new(timeout_kind, format!("the server has not answered for {} s", limit.as_secs())))
+                faults.push(Fault::new(timeout_kind, format!("the server has not answered for {} s", limit.as_secs())));
             }
         }
     }
