@@ -144,6 +144,8 @@ pub struct SourceFacts {
     pub follows_columns: bool,
     /// Whether its server can store arrival times, so that a replay repeats them.
     pub stores_arrival_times: bool,
+    /// Whether it accepts connections, so that its clients depend on the worker that it runs on.
+    pub listens: bool,
     /// Whether it reads standard input.
     pub is_stdio: bool,
     /// The options to remove so that a query can read the input without taking records from the pipeline. `None` if
@@ -164,6 +166,7 @@ impl SourceFacts {
             reads_files: false,
             follows_columns: false,
             stores_arrival_times: false,
+            listens: false,
             is_stdio: false,
             side_read: None,
         }

@@ -9,8 +9,8 @@ use squall_formats::{DecodeOptions, Pushdown};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::connector::{OptionError, SourceConnector};
-use crate::outage::Fault;
 use crate::facts::{History, SourceFacts, Start};
+use crate::outage::Fault;
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
 use crate::subscription::{self, Chunk, Protocol, Target};

@@ -63,6 +63,7 @@ impl From<PipelineRequest> for v1::PipelineRequest {
             reset: it.reset,
             rebuild: it.rebuild.then_some(v1::Rebuild { since_ms: it.since_ms }),
             delete_stale: it.delete_stale,
+            ignore_failures: false,
             based_on: it.based_on.map(|base| v1::GetPipelineRequest { name: base.name, version: base.version }),
             // Applying a pipeline is idempotent, so a retry needs no request ID.
             mutation: Some(v1::Mutation { request_id: String::new(), expected_revision: it.expected_revision }),

@@ -61,7 +61,9 @@ pub struct DeployKeys {
     pub in_place: bool,
     /// The time for which the old version stays on standby after an update. Defaults to `"1m"`.
     keep_old: Option<Period>,
-    /// Keeps a new version even if more of its rows fail than the old version's.
+    /// The time within which a new version's sources and sinks must open, at least `"1s"`. Defaults to `"30s"`.
+    open_timeout: Option<Period>,
+    /// Keeps a new version even if it does not open, or more of its rows fail than the old version's.
     #[serde(default)]
     pub ignore_failures: bool,
     /// Stops a process that has reached no master for this long, at least `"2s"`, so that it does not write beside its
@@ -79,6 +81,11 @@ impl DeployKeys {
     /// Returns the standby period, if the file sets one.
     pub fn keep_old(&self) -> Option<Duration> {
         self.keep_old.map(|period| period.0)
+    }
+
+    /// Returns the time limit for opening, if the file sets one. A shorter one than the minimum would end between two reports.
+    pub(crate) fn open_timeout(&self) -> Option<Duration> {
+        self.open_timeout.map(|period| period.0.max(Duration::from_secs(1)))
     }
 
     /// Returns the time after which an isolated process stops. A shorter one than the minimum would end at each election.

@@ -2868,6 +2868,8 @@ pub struct PipelineRequest {
         ::prost::bytes::Bytes,
     >,
     /// Like `files`, for contents that were stored with `Blobs.Put`. The values are blob ids.
+    /// A new pipeline starts from the savepoint in `squall-savepoint`, `squall-savepoint.1` and so on. `files` must then have
+    /// its plan as `squall-savepoint.plan`.
     #[prost(map = "string, string", tag = "4")]
     pub blobs: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -2900,6 +2902,9 @@ pub struct PipelineRequest {
     /// Sinks that get a complete result delete the other keys of their targets. It applies once.
     #[prost(bool, tag = "13")]
     pub delete_stale: bool,
+    /// Keeps the new version without a trial, even if it does not work.
+    #[prost(bool, tag = "14")]
+    pub ignore_failures: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckPipelineResponse {
@@ -3017,7 +3022,7 @@ pub mod pipeline_change {
     )]
     #[repr(i32)]
     pub enum Edit {
-        /// The action is not an update.
+        /// The pipeline is unchanged, or is new and starts empty.
         Unspecified = 0,
         /// The results stay the same. Only comments, placement, passwords or the release differ.
         SameResults = 1,

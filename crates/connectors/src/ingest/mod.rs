@@ -100,7 +100,7 @@ impl SourceConnector for IngestOptions {
     const TYPE: &'static str = "http";
 
     fn facts(&self) -> SourceFacts {
-        SourceFacts { start: Start::Latest, ..SourceFacts::new(History::Acked) }
+        SourceFacts { start: Start::Latest, listens: true, ..SourceFacts::new(History::Acked) }
     }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {

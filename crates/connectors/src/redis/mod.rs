@@ -2,8 +2,8 @@
 
 mod command;
 mod consumer;
-mod head;
 mod facts;
+mod head;
 mod info;
 mod marks;
 mod owners;

@@ -11,7 +11,7 @@ mod rollout;
 pub use event::RegistryEvent;
 pub use model::{
     Admission, Controls, Daemons, Deletion, InvalidLogLevel, JoinToken, KilledCheckpoint, LogLevel, Node,
-    RegistryCommand, Runtime, SecretKeyId, SlotAddress, StoredSecret,
+    RegistryCommand, Runtime, SlotAddress, StoredSecret,
 };
 pub use refusal::RegistryRefusal;
-pub use rollout::{NewSecret, Rollout, SecretStep, SecretSteps, SecretUse, UseStage};
+pub use rollout::{NewSecret, Rollout, SecretKeyId, SecretStep, SecretSteps, SecretUse, UseStage};

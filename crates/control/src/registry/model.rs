@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, SlotId, TopologyName, UnixMillis, WorkerName};
 
-use super::rollout::{NewSecret, SecretSteps};
+use super::rollout::{NewSecret, SecretKeyId, SecretSteps};
 use crate::line::Line;
 use crate::token::SecretHash;
 
@@ -85,10 +85,6 @@ pub enum Deletion {
     /// The masters need the room.
     NoRoom,
 }
-
-/// Identifies the key that encrypts secrets, without revealing it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SecretKeyId(pub u64);
 
 /// An encrypted secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,10 @@ use squall_types::cluster::{Revision, SecretName, TopologyName};
 
 use crate::line::Line;
 
+/// Identifies the key that encrypts secrets, without revealing it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretKeyId(pub u64);
+
 /// The topologies that were running when a secret got its latest value. Any other topology gets that value.
 pub type Rollout = BTreeMap<TopologyName, SecretUse>;
 
@@ -58,8 +62,8 @@ impl UseStage {
 pub struct NewSecret {
     /// The secret's name.
     pub name: SecretName,
-    /// The ID of the key that encrypted the value.
-    pub key: u64,
+    /// The key that encrypted the value.
+    pub key: SecretKeyId,
     /// The encrypted value. The proposer repeats the stored bytes of a value that the state already has.
     pub sealed: Vec<u8>,
     /// The topologies that get the secret.

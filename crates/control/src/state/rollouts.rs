@@ -11,9 +11,7 @@ use squall_types::cluster::{SecretName, TopologyName};
 use super::State;
 use super::registry::Applied;
 use crate::Line;
-use crate::registry::{
-    NewSecret, RegistryEvent, Rollout, SecretKeyId, SecretStep, SecretSteps, SecretUse, StoredSecret, UseStage,
-};
+use crate::registry::{NewSecret, RegistryEvent, Rollout, SecretStep, SecretSteps, SecretUse, StoredSecret, UseStage};
 
 /// The roll-outs in progress. None of them is empty.
 pub(crate) type Rollouts = BTreeMap<SecretName, Rollout>;
@@ -48,7 +46,7 @@ impl State {
     pub(super) fn roll_out_secret(&mut self, secret: &NewSecret) -> Applied {
         let NewSecret { name, key, sealed, topologies, erases_previous } = secret;
         let old = self.secrets().get(name).cloned();
-        let is_changed = self.store_secret(name, SecretKeyId(*key), sealed, topologies)?;
+        let is_changed = self.store_secret(name, *key, sealed, topologies)?;
 
         let mut events = Vec::new();
         if is_changed {

@@ -86,6 +86,15 @@ fn commands_of_level_9_keep_their_encoding() {
 }
 
 #[test]
+fn commands_of_level_10_keep_their_encoding() {
+    let mut log = Log::new();
+    let commands = crate::registry::rollout_samples();
+
+    assert!(commands.iter().all(|command| command.level() == FeatureLevel::new(10)));
+    matches_golden("commands-10.txt", commands.into_iter().map(|command| log.envelope(command)).collect());
+}
+
+#[test]
 fn commands_of_level_7_keep_their_encoding() {
     let mut log = Log::new();
     assert!(samples::level_7().iter().all(|command| command.level() == FeatureLevel::new(7)));

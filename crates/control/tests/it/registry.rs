@@ -58,6 +58,23 @@ pub fn samples() -> Vec<Command> {
     ]
 }
 
+/// Returns a sample of each command and step of a secret's roll-out.
+pub fn rollout_samples() -> Vec<Command> {
+    use squall_control::registry::SecretStep::{Defer, Fail, Pass, Skip, Try, Withdraw};
+    use squall_control::registry::{NewSecret, SecretSteps};
+
+    let topologies = [name("words")].into();
+    let secret =
+        NewSecret { name: "db".parse().unwrap(), key: KEY, sealed: vec![2], topologies, erases_previous: true };
+
+    let steps = [Try, Pass, Defer, Fail("denied".parse().unwrap()), Withdraw, Skip].into_iter().enumerate();
+    let steps = steps.map(|(index, step)| (format!("s{index}").parse().unwrap(), step)).collect();
+    let steps =
+        SecretSteps { topology: name("words"), seen: squall_types::cluster::Revision::new(7), steps, restarts: true };
+
+    vec![RegistryCommand::RollOutSecret(secret).into(), RegistryCommand::StepSecrets(steps).into()]
+}
+
 fn record_address(worker: &str, address: &str) -> Command {
     let certificate = Some(Fingerprint::from_bytes([7; 32]));
     let address = SlotAddress { address: address.parse().unwrap(), certificate };

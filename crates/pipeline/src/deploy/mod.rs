@@ -19,7 +19,7 @@ use squall_control::edit::PLAN;
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::setting::Setting;
 use squall_types::topology::settings::{
-    GUARANTEES, OUTLINE, PIPELINE, PipelineFile, ROLLBACK_ON_FAILURES, SinkGuarantee,
+    GUARANTEES, LISTENS, OPEN_TIMEOUT, OUTLINE, PIPELINE, PipelineFile, ROLLBACK_ON_FAILURES, SinkGuarantee,
 };
 use squall_types::topology::{Config, Topology};
 
@@ -180,6 +180,13 @@ impl Pipeline {
 
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
+            if self.component(part.id.as_str()).and_then(|it| it.source_facts()).is_some_and(|facts| facts.listens) {
+                LISTENS.write(&mut part.config, true);
+            }
+        }
+
+        if let Some(timeout) = self.deploy.open_timeout() {
+            OPEN_TIMEOUT.write(&mut topology.config, timeout);
         }
         topology.isolated = self.deploy.stop_when_isolated();
         if self.deploy.ignore_failures {

@@ -51,6 +51,9 @@ pub struct ApplyArgs {
     /// Also move the pipelines to the masters' release
     #[arg(long)]
     upgrade: bool,
+    /// Keep the new versions without a trial, even if they do not work
+    #[arg(long)]
+    ignore_failures: bool,
     #[command(flatten)]
     edit: EditArgs,
     /// Start each new pipeline from the last checkpoint of the killed one with its name, or with the name KILLED
@@ -123,6 +126,7 @@ impl ApplyArgs {
             base_folder: self.base_folder.clone().or_else(|| folder.to_str().map(str::to_owned)).unwrap_or_default(),
             group: self.group.clone().unwrap_or_default(),
             upgrade: self.upgrade,
+            ignore_failures: self.ignore_failures,
             reset: self.edit.reset.clone(),
             rebuild: self.edit.rebuild(),
             delete_stale: self.edit.delete_stale,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_types::cluster::{Step, TopologyName, UnixMillis};
+use squall_types::cluster::{Step, TopologyName, UnixMillis, WorkerName};
 use squall_types::topology::settings::LISTENS;
 
 use super::usage;
@@ -53,15 +53,22 @@ pub(super) fn add_avoided(input: &mut Input, workers: &Workers) {
     }
 }
 
-/// Gives the listeners of a new version the workers of the running one's. A renamed listener gets those of the first.
+/// Gives the listeners of a new version the workers of their predecessors. A renamed one follows the first listener.
 fn inherit_listeners(new: &mut plan::Topology, running: &plan::Topology) {
-    let known = &running.options.listeners;
     for (index, workers) in new.options.listeners.iter_mut().filter(|(_, workers)| workers.is_empty()) {
-        let same = known.iter().find(|(other, _)| running.components[**other].id == new.components[*index].id);
-        if let Some((_, expected)) = same.or_else(|| known.first_key_value()) {
-            workers.clone_from(expected);
+        // Releases before 0.5 do not mark their listeners, so the name is compared with every component's.
+        let same = running.components.iter().position(|it| it.id == new.components[*index].id);
+        if let Some(predecessor) = same.or_else(|| running.options.listeners.keys().next().copied()) {
+            *workers = workers_of(running, predecessor);
         }
     }
+}
+
+/// Returns the workers of a component's executors, in order.
+fn workers_of(topology: &plan::Topology, component: usize) -> Vec<WorkerName> {
+    let Some(current) = &topology.current else { return Vec::new() };
+    let slots = topology.components[component].executors.iter().filter_map(|id| current.places.get(id));
+    slots.map(|slot| slot.worker.clone()).collect()
 }
 
 /// Returns the target of a topology's migration, while it is being prepared.
@@ -116,8 +123,7 @@ pub(in crate::leader) fn planned_topology(version: &Deployed) -> plan::Topology 
     let checked = version.shape().checked();
     for (place, index) in checked.topological_order().iter().enumerate() {
         if LISTENS.get(&checked.component(*index).config) == Some(true) {
-            let slots = planned.components[place].executors.iter().map(|id| planned.current.as_ref()?.places.get(id));
-            let workers = slots.flatten().map(|slot| slot.worker.clone()).collect();
+            let workers = workers_of(&planned, place);
             planned.options.listeners.insert(place, workers);
         }
     }

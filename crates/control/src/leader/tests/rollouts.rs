@@ -22,8 +22,13 @@ fn running() -> Cluster {
 impl Cluster {
     fn set(&mut self, name: &str, value: &str, erases_previous: bool) {
         let topologies = ["t0", "t1", "t2"].map(topology).into();
-        let secret =
-            NewSecret { name: name.parse().unwrap(), key: 1, sealed: value.into(), topologies, erases_previous };
+        let secret = NewSecret {
+            name: name.parse().unwrap(),
+            key: SecretKeyId(1),
+            sealed: value.into(),
+            topologies,
+            erases_previous,
+        };
         self.history.done(RegistryCommand::RollOutSecret(secret).into());
     }
 

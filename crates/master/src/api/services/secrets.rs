@@ -151,7 +151,7 @@ impl Secrets for SecretsService {
             let erases_previous = request.erase_old;
             RegistryCommand::RollOutSecret(NewSecret {
                 name: name.clone(),
-                key: key.id(),
+                key: SecretKeyId(key.id()),
                 sealed,
                 topologies,
                 erases_previous,

@@ -13,6 +13,7 @@ use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_types::cluster::{Attachments, BlobId, Platform, TopologyName};
 use squall_types::codes;
 use squall_types::topology::Topology;
+use squall_types::topology::settings::ROLLBACK_ON_FAILURES;
 
 use super::runtimes;
 use super::savepoint::Savepoint;
@@ -223,6 +224,9 @@ impl Draft {
 
         attachments(&mut input, &compiled, &hidden)?.add_to(&mut compiled.description);
         compiled.description[source::KEY] = json!(source);
+        if request.ignore_failures {
+            compiled.description["config"][ROLLBACK_ON_FAILURES.key()] = false.into();
+        }
 
         let options = header.options.get_or_insert_default();
         let activates = existing.as_ref().map(|it| it.adapt(options, &source, edit)).transpose()?.unwrap_or(false);

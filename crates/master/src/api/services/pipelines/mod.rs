@@ -46,9 +46,8 @@ impl PipelinesService {
 
         for secret in draft.origin.secrets.iter().filter(|secret| state.secrets_of(name).all(|(it, _)| it != *secret)) {
             let cause = format!("secret {secret} is not set for {name}");
-            let others = state.secrets().get(secret).into_iter().flat_map(|it| &it.topologies);
-            let all: Vec<_> = others.chain([name]).map(ToString::to_string).collect();
-            let next_step = format!("run `squall secrets set {secret} --for {}`", all.join(","));
+            let verb = if state.secrets().contains_key(secret) { "grant" } else { "set" };
+            let next_step = format!("run `squall secrets {verb} {secret} --for {name}`");
 
             // A new pipeline can wait for its secret, but an update would stop one that works.
             if draft.change.action() == Action::Update {
@@ -58,6 +57,8 @@ impl PipelinesService {
         }
 
         if draft.change.action() == Action::Create {
+            upgrade::check_tags(&state, &draft.header.description)?;
+
             let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
             draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
