@@ -169,7 +169,7 @@ impl Leader {
             }
             Event::Measured(samples) => self.rounds.measured(cx, &self.liveness.effective(cx), samples, actions),
             Event::Diagnosed(diagnoses) => {
-                if self.rounds.diagnosed(cx, &self.liveness.effective(cx), &diagnoses, actions) {
+                if self.rounds.diagnosed(cx, &self.liveness.effective(cx), diagnoses, actions) {
                     self.planner.invalidate();
                 }
             }

@@ -163,15 +163,16 @@ impl Rounds {
         &mut self,
         cx: Context<'_>,
         workers: &Workers,
-        diagnoses: &Diagnoses,
+        mut diagnoses: Diagnoses,
         actions: &mut Vec<Action>,
     ) -> bool {
         if self.proposing.contains(&Job::Heal) {
             return false;
         }
 
-        let commands = self.healer.observe(cx, workers, diagnoses);
-        actions.extend(self.healer.probes(cx.now, workers, diagnoses).into_iter().map(Action::ProbeServer));
+        self.healer.add_addresses(&mut diagnoses);
+        let commands = self.healer.observe(cx, workers, &diagnoses);
+        actions.extend(self.healer.probes(cx.now, workers, &diagnoses).into_iter().map(Action::ProbeServer));
         if commands.is_empty() {
             return false;
         }

@@ -116,7 +116,10 @@ fn an_edit_that_does_not_work_is_undone_but_an_outage_does_not_undo_one() {
     shop.postgres.restart();
     shop.assert_counts(&["a"]);
 
-    shop.site.edit("a.toml", "key > 0\"", "key > 0\"\nsink.lost = { type = \"postgres\", input = \"counts\", url = { secret = \"db\" }, table = \"missing\" }");
+    shop.site.append(
+        "a.toml",
+        r#"sink.lost = { type = "postgres", input = "rows", url = { secret = "db" }, table = "missing" }"#,
+    );
     shop.site.run("apply a.toml --ignore-failures").expect(4, "is deployed, but does not work");
     shop.site.run("rebalance a --evenly --wait").expect(4, "does not work");
 }
@@ -135,9 +138,8 @@ sink.hook = {{ type = "http", input = "rows", url = "http://{}/first" }}
     );
     site.write("in.toml", &file);
     site.run("apply in.toml").expect(0, "1 created");
-    let worker = || site.json("describe in")["slots"][0]["slot"].to_string().split('/').next().unwrap().to_owned();
+    let worker = || site.json("describe in")["slots"][0]["slot"]["worker"].as_str().unwrap().to_owned();
     let home = worker();
-    assert!(home.contains('n'), "{home}");
 
     site.append("in.toml", "# A comment.\n");
     assert!(!site.run("apply in.toml").expect(0, "1 updated").contains("unproven"));

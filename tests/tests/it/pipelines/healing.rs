@@ -124,9 +124,13 @@ async fn a_worker_is_quarantined_only_while_it_fails_a_test_that_others_pass() {
 
     // A new forwarder ends the old connection, so that the sink has to open another.
     let first = home();
-    site.cluster.hosts().part(&[site.cluster.host_of(&first)], &[5]);
     drop(outer);
-    site.postgres.psql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()");
+    wait_for("the end of the session", || {
+        let sessions =
+            site.postgres.psql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'");
+        if sessions == "1" { Ok(()) } else { Err(sessions) }
+    });
+    site.cluster.hosts().part(&[site.cluster.host_of(&first)], &[5]);
     let _outer = Forwarder::listening_at(&site.cluster, 5, &address, &server);
     send_row();
     site.await_output("status", "the quarantine", |it| it.contains(&format!("cannot connect to {address}")));

@@ -56,6 +56,8 @@ struct Stall {
     since: Duration,
     last_seen: Duration,
     progress: u64,
+    /// The last server to which each worker could not connect.
+    unreachable: BTreeMap<WorkerName, ServerAddress>,
 }
 
 /// A move whose result is not known yet.
@@ -170,6 +172,19 @@ impl Healer {
         }
     }
 
+    /// Restores the addresses that a stall has shown before. A server that drops packets looks silent during each attempt
+    /// to connect, and unreachable only after it.
+    pub fn add_addresses(&self, diagnoses: &mut Diagnoses) {
+        for (name, diagnosis) in diagnoses {
+            let Some(stall) = self.stalls.get(name) else { continue };
+            for symptom in diagnosis.symptoms.iter_mut().filter(|it| it.fault == Fault::Server) {
+                if let Some(address) = stall.unreachable.get(&symptom.worker) {
+                    symptom.fault = Fault::Unreachable(address.clone());
+                }
+            }
+        }
+    }
+
     /// Takes the latest diagnoses, and returns the commands to propose in order.
     pub fn observe(&mut self, cx: Context<'_>, workers: &Workers, diagnoses: &Diagnoses) -> Vec<Command> {
         if cx.state.level() < Supported::HEALING {
@@ -190,7 +205,12 @@ impl Healer {
         });
 
         for (name, diagnosis) in diagnoses.iter().filter(|(name, it)| is_steady(name) && !it.symptoms.is_empty()) {
-            let fresh = || Stall { since: cx.now, last_seen: cx.now, progress: diagnosis.progress };
+            let fresh = || Stall {
+                since: cx.now,
+                last_seen: cx.now,
+                progress: diagnosis.progress,
+                unreachable: BTreeMap::new(),
+            };
             let stall = self.stalls.entry(name.clone()).or_insert_with(fresh);
             if stall.progress != diagnosis.progress {
                 *stall = fresh();
@@ -206,6 +226,12 @@ impl Healer {
                 stall.since = cx.now;
             }
             stall.last_seen = cx.now;
+
+            for symptom in &diagnosis.symptoms {
+                if let Fault::Unreachable(address) = &symptom.fault {
+                    stall.unreachable.insert(symptom.worker.clone(), address.clone());
+                }
+            }
         }
         if self.stalls.is_empty() && self.moves.is_empty() {
             self.failed_probes = 0;

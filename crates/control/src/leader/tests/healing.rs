@@ -110,6 +110,19 @@ fn a_worker_is_quarantined_for_as_long_as_only_it_cannot_connect() {
 }
 
 #[test]
+fn a_server_that_looks_silent_during_each_attempt_is_still_probed() {
+    for (cut_off, quarantined) in [(&THREE[..1], vec!["w1"]), (&THREE[..], vec![])] {
+        let mut cluster = running_on(&THREE, &["w1"], 1);
+        cluster.cut_off = cut_off.iter().map(|name| worker(name)).collect();
+
+        cluster.suffer(2, &STUCK, |own, _| (own == "w1").then(unreachable));
+        cluster.suffer(30, &STUCK, |own, _| (own == "w1").then_some(Fault::Server));
+        assert_eq!(cluster.moves(), quarantined.len());
+        assert_eq!(cluster.quarantined(), quarantined);
+    }
+}
+
+#[test]
 fn a_quarantine_ends_when_no_topology_uses_the_server() {
     let mut cluster = running_on(&THREE, &["w1"], 1);
     cluster.cut_off.insert(worker("w1"));
