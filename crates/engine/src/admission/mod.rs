@@ -81,6 +81,9 @@ pub struct Admission {
     /// The time of the last emit, completion or probe.
     active_ns: u64,
     demand: bool,
+    /// The time of the first emit since a bolt last asked for more tuples. It is `u64::MAX` until that emit, and 0 if no
+    /// bolt has asked.
+    unanswered_ns: u64,
     /// The current and the previous deferral. Both apply, so that the deferral for a fast queue cannot replace that for
     /// a slow one.
     deferrals: [Deferral; 2],
@@ -108,6 +111,7 @@ impl Admission {
             gap_ns: 0,
             active_ns: 0,
             demand: false,
+            unanswered_ns: 0,
             deferrals: Default::default(),
             expired: 0,
             expired_emitted_ns: 0,
@@ -127,6 +131,7 @@ impl Admission {
         }
         self.round.peak = self.round.peak.max(pending);
         self.active_ns = now_ns;
+        self.unanswered_ns = self.unanswered_ns.min(now_ns);
     }
 
     /// Records that bolts acked or failed a root. Takes effect in the next [`update`](Self::update).
@@ -137,12 +142,15 @@ impl Admission {
         self.round.completed += usize::from(emitted_ns <= self.round.start_ns);
     }
 
-    /// Records that a root timed out. If no roots are completing either, the limit returns to a small value.
+    /// Records that a root timed out. If the bolts have stalled, the limit returns to a small value.
     pub fn timed_out(&mut self, emitted_ns: u64, now_ns: u64) {
         self.expired += 1;
         self.expired_emitted_ns = emitted_ns;
         self.lost(emitted_ns);
-        if now_ns.saturating_sub(self.completed_ns) > self.target_ns {
+
+        // A bolt that asks for more has no backlog, even if it never acks.
+        let progress_ns = self.completed_ns.max(self.unanswered_ns);
+        if now_ns.saturating_sub(progress_ns) > self.target_ns {
             (self.limit, self.cut) = (self.limit.min(self.initial), None);
         }
     }
@@ -164,6 +172,7 @@ impl Admission {
     pub fn demand(&mut self) {
         self.demand = true;
         self.round.demand = true;
+        self.unanswered_ns = u64::MAX;
     }
 
     /// Adapts the limit. Call it after a batch of completions, and at [`next_probe`](Self::next_probe).

@@ -49,3 +49,21 @@ fn a_timely_completion_defers_nothing() {
     admission.late_acks(1, 29 * SECOND);
     assert_eq!(admission.expires_at(30 * SECOND), 30 * SECOND);
 }
+
+#[test]
+fn timeouts_lower_the_limit_only_once_the_bolts_stop_asking_for_more() {
+    let mut admission = admission();
+    admission.opened(100, 0);
+    admission.demand();
+    admission.update(100, SECOND);
+
+    admission.timed_out(0, 30 * SECOND);
+    assert_eq!(admission.capacity(99), 101);
+
+    admission.opened(150, 31 * SECOND);
+    admission.timed_out(0, 32 * SECOND);
+    assert_eq!(admission.capacity(149), 51);
+
+    admission.timed_out(0, 37 * SECOND);
+    assert_eq!((admission.capacity(148), admission.capacity(1)), (0, 15));
+}
