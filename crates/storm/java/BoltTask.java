@@ -17,12 +17,10 @@ import org.apache.storm.tuple.MessageId;
 import org.apache.storm.tuple.Tuple;
 import org.apache.storm.tuple.TupleImpl;
 import org.apache.storm.tuple.Values;
+import org.slf4j.LoggerFactory;
 
 /** Runs a bolt. Storm's builder has already wrapped basic, windowed and stateful bolts in this interface. */
 final class BoltTask extends Task implements IOutputCollector {
-    /** Storm's hooks get this latency for the tuples that it does not sample. */
-    private static final Long NOT_SAMPLED = -1L;
-
     /** Names a token that the slot holds. It has an owner because some bolts share one collector among their tasks. */
     private static final class Token extends MessageId {
         final BoltTask owner;
@@ -35,9 +33,12 @@ final class BoltTask extends Task implements IOutputCollector {
         }
     }
 
-    private final Codec codec = new Codec(context);
+    private final Codec codec = new Codec(worker.handoff, context);
     private final int tickSeconds = Job.number(conf, Config.TOPOLOGY_TICK_TUPLE_FREQ_SECS, 0);
     private long nextTick;
+    /** The total time of the ticks, without their waits for the slot. */
+    private long tickNanos;
+    private boolean hasMissedObject;
     private IBolt bolt;
 
     BoltTask(Worker worker, Worker.Place place, Outbox outbox) {
@@ -46,6 +47,9 @@ final class BoltTask extends Task implements IOutputCollector {
 
     @Override
     void open(Object component) {
+        Thread own = Thread.currentThread();
+        outbox.exempt(thread -> thread != own);
+
         bolt = (IBolt) component;
         bolt.prepare(conf, context, new OutputCollector(this));
         nextTick = System.nanoTime() + TimeUnit.SECONDS.toNanos(tickSeconds);
@@ -63,7 +67,9 @@ final class BoltTask extends Task implements IOutputCollector {
         }
 
         int system = (int) Constants.SYSTEM_TASK_ID;
+        long began = workNanos();
         execute(new TupleImpl(context, new Values(tickSeconds), Constants.SYSTEM_COMPONENT_ID, system, Constants.SYSTEM_TICK_STREAM_ID));
+        tickNanos += workNanos() - began;
 
         // Missed ticks are skipped, so that slow ticks leave time for tuples.
         long period = TimeUnit.SECONDS.toNanos(tickSeconds);
@@ -73,36 +79,71 @@ final class BoltTask extends Task implements IOutputCollector {
 
     @Override
     void receive(ByteBuffer batch) {
-        while (batch.hasRemaining()) {
+        long began = workNanos();
+        while (batch.hasRemaining() && !isAborted()) {
             long id = batch.getLong();
             Worker.Place source = worker.place(batch.getChar());
             String stream = source.streams().get(batch.getChar());
 
-            Values values = new Values();
+            List<Object> values;
             try {
-                for (int left = batch.getChar(); left > 0; left--) {
-                    values.add(codec.read(batch));
-                }
+                values = codec.read(batch);
+            } catch (Codec.LeftBehind e) {
+                drop(id, "a " + e.getMessage() + " from " + source.component() + " stayed in the JVM that this task has left");
+                continue;
             } catch (RuntimeException e) {
-                String value = "value " + values.size() + " from stream " + stream + " of " + source.component();
-                throw new IllegalStateException("cannot read " + value + "; register a Kryo serializer for its class", e);
+                String tuple = "a tuple from stream " + stream + " of " + source.component();
+                throw new IllegalStateException("cannot read " + tuple + "; register Kryo serializers for its classes", e);
             }
 
             MessageId message = id == 0 ? MessageId.makeUnanchored() : new Token(this, id);
             execute(new TupleImpl(context, values, source.component(), source.task(), stream, message));
             step();
         }
-        outbox.done();
+        outbox.done(Math.max(workNanos() - began, 0));
     }
 
-    private void execute(Tuple tuple) {
+    /** Returns a clock that stands still during ticks and back-pressure. */
+    private long workNanos() {
+        return System.nanoTime() - outbox.waitedNanos() - tickNanos;
+    }
+
+    /** Fails a tuple that has arrived without one of its objects. Reports it if nobody will replay it. */
+    private void drop(long id, String cause) {
+        if (id == 0) {
+            outbox.signal(Link.LOST, "an untracked tuple was lost: " + cause);
+            return;
+        }
+
+        outbox.add(Outbox.FAIL, id);
+        if (!hasMissedObject) {
+            hasMissedObject = true;
+            LoggerFactory.getLogger(BoltTask.class).info("failing the tuples in flight: {}", cause);
+        }
+    }
+
+    private void execute(TupleImpl tuple) {
+        outbox.awaitRoom();
+        if (samples.takesNext()) {
+            tuple.setProcessSampleStartTime(System.currentTimeMillis());
+        }
+
         countCall();
         bolt.execute(tuple);
         countCall();
 
-        if (!context.getHooks().isEmpty()) {
-            new BoltExecuteInfo(tuple, place.task(), NOT_SAMPLED).applyOn(context);
+        long millis = Samples.age(tuple);
+        if (millis != Samples.NOT_SAMPLED) {
+            samples.builtIn.boltExecuteTuple(tuple.getSourceComponent(), tuple.getSourceStreamId(), millis);
         }
+        if (!context.getHooks().isEmpty()) {
+            new BoltExecuteInfo(tuple, place.task(), millis).applyOn(context);
+        }
+    }
+
+    @Override
+    void emitMetrics(List<Object> values) {
+        emitter.emit(Constants.METRICS_STREAM_ID, null, NO_IDS, values);
     }
 
     @Override
@@ -144,15 +185,25 @@ final class BoltTask extends Task implements IOutputCollector {
     @Override
     public void ack(Tuple tuple) {
         report(Outbox.ACK, tuple);
+
+        long millis = Samples.age(tuple);
+        if (millis != Samples.NOT_SAMPLED) {
+            samples.builtIn.boltAckedTuple(tuple.getSourceComponent(), tuple.getSourceStreamId(), millis);
+        }
         if (!context.getHooks().isEmpty()) {
-            new BoltAckInfo(tuple, place.task(), NOT_SAMPLED).applyOn(context);
+            new BoltAckInfo(tuple, place.task(), millis).applyOn(context);
         }
     }
 
     @Override
     public void fail(Tuple tuple) {
         report(Outbox.FAIL, tuple);
-        new BoltFailInfo(tuple, place.task(), NOT_SAMPLED).applyOn(context);
+
+        long millis = Samples.age(tuple);
+        if (millis != Samples.NOT_SAMPLED) {
+            samples.builtIn.boltFailedTuple(tuple.getSourceComponent(), tuple.getSourceStreamId());
+        }
+        new BoltFailInfo(tuple, place.task(), millis).applyOn(context);
     }
 
     @Override

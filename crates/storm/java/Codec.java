@@ -1,43 +1,60 @@
 package squall.storm;
 
-import com.esotericsoftware.kryo.Kryo;
-import com.esotericsoftware.kryo.KryoException;
-import com.esotericsoftware.kryo.io.Input;
-import com.esotericsoftware.kryo.io.Output;
-import java.io.Serializable;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
-import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.Collection;
-import java.util.HashSet;
-import java.util.LinkedHashMap;
-import java.util.LinkedHashSet;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
-import org.apache.storm.serialization.SerializationFactory;
 import org.apache.storm.task.TopologyContext;
-import org.apache.storm.tuple.Tuple;
-import org.apache.storm.tuple.TupleImpl;
-import org.objenesis.ObjenesisHelper;
+import org.apache.storm.tuple.Values;
 
-/** Encodes values so that they keep their Java types. `row.rs` lists the tags. It is not thread-safe. */
+/**
+ * Encodes values so that they keep their Java types. `row.rs` lists the tags. It is not thread-safe.
+ *
+ * <p>An object is its tuple's {@link Handoff.Ticket}, followed by 1 and a copy, or by 0 and the name of its class.
+ */
 final class Codec {
-    private final TopologyContext context;
-    private final Output scratch = new Output(1024, -1);
-    /** The classes that Storm's Kryo cannot write. Serializable ones are absent, because their contents decide. */
-    private final Set<Class<?>> unserializable = new HashSet<>();
-    private Kryo stormKryo;
-    private Kryo fieldKryo;
-
-    Codec(TopologyContext context) {
-        this.context = context;
+    /** What a tuple carries for each of its objects. */
+    enum Form {
+        /** No task receives the tuple, so only taps see it. They show the class. */
+        NAME,
+        /** All receivers are in this JVM. If one moves meanwhile, the tuple fails and is replayed. */
+        TICKET,
+        /** All receivers are in this JVM, but nobody would replay the tuple. It has a copy if one can be made. */
+        SPARE_COPY,
+        /** A receiver is in another JVM. */
+        COPY,
     }
 
-    /** Writes a value. If no task receives it, an object is replaced by its class name, which only taps show. */
-    void write(Object value, boolean hasReceiver, Outbox out) {
+    /** A tuple has left its JVM without a copy of an object. The message is the object's class. */
+    static final class LeftBehind extends Exception {
+        private static final long serialVersionUID = 1;
+
+        LeftBehind(String className) {
+            super(className, null, false, false);
+        }
+    }
+
+    private static final int OBJECT_HEADER = 2 * Long.BYTES + 1;
+    /** A spare copy must not make a tuple too large. */
+    private static final int MAX_SPARE_BYTES = 4 << 20;
+    /** A failed copy is slow, so its class gets no spare copies for this long. */
+    private static final long SPARE_PAUSE_MILLIS = 10_000;
+
+    private final Handoff handoff;
+    private final int task;
+    private final Copier copier;
+    private final Map<Class<?>, Long> noSpareUntil = new HashMap<>();
+
+    Codec(Handoff handoff, TopologyContext context) {
+        this.handoff = handoff;
+        task = context.getThisTaskId();
+        copier = new Copier(context);
+    }
+
+    /** Writes a string, a number, bytes or null. Returns false for any other value. */
+    static boolean writePlain(Object value, Outbox out) {
         if (value instanceof String text && isUnicode(text)) {
             bytes('s', text.getBytes(StandardCharsets.UTF_8), out);
         } else if (value == null) {
@@ -58,26 +75,93 @@ final class Codec {
             number('f', Double.doubleToRawLongBits(it), out);
         } else if (value instanceof byte[] it) {
             bytes('y', it, out);
-        } else if (!hasReceiver) {
-            write("(" + value.getClass().getName() + ")", false, out);
         } else {
-            scratch.setPosition(0);
-            writeObject(value);
-            bytes('o', scratch.toBytes(), out);
+            return false;
         }
+        return true;
     }
 
-    Object read(ByteBuffer in) {
-        byte tag = in.get();
-        if (tag == 's' || tag == 'y' || tag == 'o') {
+    void writeObject(Object value, Form form, Handoff.Ticket ticket, Outbox out) {
+        if (form == Form.NAME) {
+            writePlain("(" + value.getClass().getName() + ")", out);
+            return;
+        }
+
+        byte[] copy = switch (form) {
+            case COPY -> copier.write(value);
+            case SPARE_COPY -> spareCopy(value);
+            default -> null;
+        };
+        byte[] body = copy != null ? copy : value.getClass().getName().getBytes(StandardCharsets.UTF_8);
+
+        int length = OBJECT_HEADER + body.length;
+        ByteBuffer buffer = out.reserve(1 + Integer.BYTES + length).put((byte) 'o').putInt(length);
+        buffer.putLong(ticket.stream()).putLong(ticket.number()).put((byte) (copy != null ? 1 : 0)).put(body);
+    }
+
+    private byte[] spareCopy(Object value) {
+        Long until = noSpareUntil.get(value.getClass());
+        if (until != null && System.currentTimeMillis() < until) {
+            return null;
+        }
+
+        try {
+            byte[] copy = copier.write(value);
+            if (copy.length <= MAX_SPARE_BYTES) {
+                return copy;
+            }
+        } catch (Uncopyable e) {
+            // The receivers get the object itself.
+        }
+        noSpareUntil.put(value.getClass(), System.currentTimeMillis() + SPARE_PAUSE_MILLIS);
+        return null;
+    }
+
+    /** Reads a tuple's values. It has consumed all of them even if it throws `LeftBehind`. */
+    List<Object> read(ByteBuffer in) throws LeftBehind {
+        Values values = new Values();
+        Object[] originals = null;
+        String missing = null;
+
+        for (int left = in.getChar(); left > 0; left--) {
+            byte tag = in.get();
+            if (tag != 'o') {
+                values.add(readPlain(tag, in));
+                continue;
+            }
+
+            int length = in.getInt() - OBJECT_HEADER;
+            Handoff.Ticket ticket = new Handoff.Ticket(in.getLong(), in.getLong());
+            boolean hasCopy = in.get() == 1;
+            int start = in.position();
+            in.position(start + length);
+
+            if (originals == null) {
+                originals = handoff.take(task, ticket);
+            }
+            if (originals != null) {
+                values.add(originals[values.size()]);
+            } else if (hasCopy) {
+                values.add(copier.read(in.array(), start, length));
+            } else {
+                missing = new String(in.array(), start, length, StandardCharsets.UTF_8);
+            }
+        }
+
+        if (missing != null) {
+            throw new LeftBehind(missing);
+        }
+        return values;
+    }
+
+    private static Object readPlain(byte tag, ByteBuffer in) {
+        if (tag == 's' || tag == 'y') {
             int length = in.getInt();
             int start = in.position();
             in.position(start + length);
-            return switch (tag) {
-                case 's' -> new String(in.array(), start, length, StandardCharsets.UTF_8);
-                case 'y' -> Arrays.copyOfRange(in.array(), start, start + length);
-                default -> readObject(new Input(in.array(), start, length));
-            };
+            return tag == 's'
+                    ? new String(in.array(), start, length, StandardCharsets.UTF_8)
+                    : Arrays.copyOfRange(in.array(), start, start + length);
         }
 
         long bits = in.getLong();
@@ -110,112 +194,5 @@ final class Codec {
             }
         }
         return true;
-    }
-
-    /** Storm does not serialize inside a worker, so topologies emit classes that are unregistered or not serializable. */
-    private void writeObject(Object value) {
-        // A window emits a late tuple as a value.
-        if (value instanceof Tuple tuple) {
-            scratch.writeByte('t');
-            scratch.writeInt(tuple.getSourceTask());
-            scratch.writeString(tuple.getSourceStreamId());
-            scratch.writeInt(tuple.size());
-            tuple.getValues().forEach(this::writeObject);
-            return;
-        }
-
-        if (value instanceof ByteBuffer buffer) {
-            byte[] bytes = new byte[buffer.limit()];
-            buffer.get(0, bytes);
-            scratch.writeByte('b');
-            scratch.writeInt(bytes.length);
-            scratch.writeBytes(bytes);
-            scratch.writeInt(buffer.position());
-            scratch.writeBoolean(buffer.order() == ByteOrder.BIG_ENDIAN);
-            return;
-        }
-
-        int start = scratch.position();
-        boolean byFields = value != null && unserializable.contains(value.getClass());
-        try {
-            writeWith(byFields, value);
-        } catch (RuntimeException first) {
-            try {
-                scratch.setPosition(start);
-                writeWith(!byFields, value);
-                if (!(value instanceof Serializable)) {
-                    unserializable.add(value.getClass());
-                }
-            } catch (RuntimeException second) {
-                first.addSuppressed(second);
-                String name = value.getClass().getName();
-                throw new IllegalArgumentException("cannot serialize " + name + "; register a Kryo serializer for it", first);
-            }
-        }
-    }
-
-    private void writeWith(boolean byFields, Object value) {
-        scratch.writeByte(byFields ? 'f' : 'k');
-        (byFields ? fieldKryo() : stormKryo()).writeClassAndObject(scratch, value);
-    }
-
-    private Object readObject(Input in) {
-        byte way = in.readByte();
-        if (way == 'b') {
-            ByteBuffer buffer = ByteBuffer.wrap(in.readBytes(in.readInt())).position(in.readInt());
-            return buffer.order(in.readBoolean() ? ByteOrder.BIG_ENDIAN : ByteOrder.LITTLE_ENDIAN);
-        }
-        if (way != 't') {
-            return (way == 'f' ? fieldKryo() : stormKryo()).readClassAndObject(in);
-        }
-
-        int task = in.readInt();
-        String stream = in.readString();
-        List<Object> values = new ArrayList<>();
-        for (int left = in.readInt(); left > 0; left--) {
-            values.add(readObject(in));
-        }
-        return new TupleImpl(context, values, context.getComponentId(task), task, stream);
-    }
-
-    /** Returns a Kryo with the topology's registrations, which uses Java serialization for other classes. */
-    private Kryo stormKryo() {
-        if (stormKryo == null) {
-            stormKryo = SerializationFactory.getKryo(context.getConf());
-            stormKryo.setRegistrationRequired(false);
-        }
-        return stormKryo;
-    }
-
-    /** Creates an object to fill. A view, such as a map's keys, cannot be filled, and becomes a plain collection. */
-    @SuppressWarnings("unchecked")
-    private static <T> T withoutConstructor(Class<T> type) {
-        if (Map.class.isAssignableFrom(type)) {
-            return (T) new LinkedHashMap<>();
-        } else if (Set.class.isAssignableFrom(type)) {
-            return (T) new LinkedHashSet<>();
-        } else if (Collection.class.isAssignableFrom(type)) {
-            return (T) new ArrayList<>();
-        }
-        return type.cast(ObjenesisHelper.newInstance(type));
-    }
-
-    /** Returns a Kryo that copies an object's fields, and needs no constructor. */
-    private Kryo fieldKryo() {
-        if (fieldKryo == null) {
-            fieldKryo = new Kryo() {
-                @Override
-                public <T> T newInstance(Class<T> type) {
-                    try {
-                        return super.newInstance(type);
-                    } catch (KryoException e) {
-                        return withoutConstructor(type);
-                    }
-                }
-            };
-            fieldKryo.setRegistrationRequired(false);
-            fieldKryo.setReferences(true);
-        }
-        return fieldKryo;
     }
 }

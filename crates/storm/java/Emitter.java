@@ -1,6 +1,7 @@
 package squall.storm;
 
 import java.nio.ByteBuffer;
+import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -32,35 +33,56 @@ final class Emitter {
         }
     }
 
-    private record Stream(int index, int width, List<Subscriber> subscribers) {}
+    private static final class Stream {
+        final int index;
+        final int width;
+        final List<Subscriber> subscribers = new ArrayList<>();
+        /** The stream's part of a {@link Handoff.Ticket}. */
+        final long id = new SecureRandom().nextLong();
+        /** Whether its shuffles stay in this JVM, because an object could not be copied. */
+        boolean staysLocal;
+
+        Stream(int index, int width) {
+            this.index = index;
+            this.width = width;
+        }
+    }
 
     private final Worker worker;
     private final TopologyContext context;
     private final Outbox outbox;
     private final Codec codec;
+    private final Samples samples;
     private final boolean isDebug;
     private final Map<String, Stream> streams = new HashMap<>();
+    private long lastTicket;
 
-    Emitter(Worker worker, TopologyContext context, Outbox outbox) {
+    Emitter(Worker worker, TopologyContext context, Outbox outbox, Samples samples) {
         this.worker = worker;
         this.context = context;
         this.outbox = outbox;
-        codec = new Codec(context);
+        this.samples = samples;
+        codec = new Codec(worker.handoff, context);
 
         String component = context.getThisComponentId();
         isDebug = Boolean.TRUE.equals(worker.job.conf(component).get(Config.TOPOLOGY_DEBUG));
 
         Map<String, Object> withoutLoad = Map.of(Config.TOPOLOGY_DISABLE_LOADAWARE_MESSAGING, true);
+        TopologyContext wired = worker.wiredContext(context.getThisTaskId());
         for (String name : worker.job.streams(component)) {
-            Fields fields = context.getThisOutputFields(name);
-            List<Subscriber> subscribers = new ArrayList<>();
-            context.getThisTargets().getOrDefault(name, Map.of()).forEach((bolt, kind) -> {
-                List<Integer> tasks = context.getComponentTasks(bolt);
-                var grouping = GrouperFactory.mkGrouper(context, component, name, fields, kind, tasks, withoutLoad);
-                subscribers.add(new Subscriber(kind, grouping, tasks));
+            Fields fields = wired.getThisOutputFields(name);
+            Stream stream = new Stream(streams.size(), fields.size());
+            wired.getThisTargets().getOrDefault(name, Map.of()).forEach((bolt, kind) -> {
+                List<Integer> tasks = wired.getComponentTasks(bolt);
+                var grouping = GrouperFactory.mkGrouper(wired, component, name, fields, kind, tasks, withoutLoad);
+                stream.subscribers.add(new Subscriber(kind, grouping, tasks));
             });
-            streams.put(name, new Stream(streams.size(), fields.size(), subscribers));
+            streams.put(name, stream);
         }
+    }
+
+    boolean hasStream(String name) {
+        return streams.containsKey(name);
     }
 
     /**
@@ -82,10 +104,8 @@ final class Emitter {
             }
 
             synchronized (outbox) {
-                for (Subscriber subscriber : stream.subscribers) {
-                    choose(subscriber, direct, values, receivers);
-                }
-                write(stream, ids, receivers, values);
+                send(stream, direct, ids, values, receivers);
+                samples.emitted(name, receivers.size());
             }
         } catch (IllegalArgumentException e) {
             throw new IllegalArgumentException("cannot emit on stream " + name + ": " + e.getMessage(), e);
@@ -100,7 +120,26 @@ final class Emitter {
         return receivers;
     }
 
-    private void choose(Subscriber subscriber, Integer direct, List<Object> values, List<Integer> receivers) {
+    private void send(Stream stream, Integer direct, long[] ids, List<Object> values, List<Integer> receivers) {
+        for (Subscriber subscriber : stream.subscribers) {
+            choose(stream, subscriber, direct, values, receivers);
+        }
+
+        try {
+            write(stream, ids, receivers, values);
+        } catch (Uncopyable e) {
+            if (stream.staysLocal) {
+                throw e;
+            }
+
+            // Storm's shuffles prefer the sender's worker, so a topology can depend on that without saying so.
+            stream.staysLocal = true;
+            receivers.clear();
+            send(stream, direct, ids, values, receivers);
+        }
+    }
+
+    private void choose(Stream stream, Subscriber subscriber, Integer direct, List<Object> values, List<Integer> receivers) {
         if (direct != null && !subscriber.has(direct)) {
             return;
         }
@@ -110,7 +149,7 @@ final class Emitter {
 
         if (direct != null) {
             receivers.add(direct);
-        } else if (subscriber.kind.is_set_local_or_shuffle()) {
+        } else if (subscriber.kind.is_set_local_or_shuffle() || stream.staysLocal && subscriber.kind.is_set_shuffle()) {
             receivers.add(nearest(subscriber));
         } else {
             for (Integer task : subscriber.grouping.chooseTasks(context.getThisTaskId(), values)) {
@@ -146,9 +185,34 @@ final class Emitter {
             head.putChar((char) worker.squallId(task));
         }
 
+        Handoff.Ticket ticket = null;
         for (Object value : values) {
-            codec.write(value, !receivers.isEmpty(), outbox);
+            if (!Codec.writePlain(value, outbox)) {
+                ticket = ticket != null ? ticket : new Handoff.Ticket(stream.id, ++lastTicket);
+                codec.writeObject(value, form(ids, receivers), ticket, outbox);
+            }
+        }
+
+        if (ticket != null) {
+            Object[] originals = values.toArray();
+            for (int task : receivers) {
+                worker.handoff.put(task, ticket, originals);
+            }
         }
         outbox.end();
+    }
+
+    private Codec.Form form(long[] ids, List<Integer> receivers) {
+        for (int task : receivers) {
+            if (!worker.handoff.isLocal(task)) {
+                return Codec.Form.COPY;
+            }
+        }
+
+        if (receivers.isEmpty()) {
+            return Codec.Form.NAME;
+        }
+        boolean isTracked = ids.length > 0 && ids[0] != 0;
+        return isTracked ? Codec.Form.TICKET : Codec.Form.SPARE_COPY;
     }
 }

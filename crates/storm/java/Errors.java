@@ -20,6 +20,11 @@ final class Errors {
         return chain;
     }
 
+    /** Returns true if an exception or one of its causes has this type. */
+    static boolean has(Throwable error, Class<? extends Throwable> type) {
+        return chain(error).stream().anyMatch(type::isInstance);
+    }
+
     /** Returns an exception, its root cause, and the place where that was thrown. */
     static String summary(Throwable error) {
         List<Throwable> chain = chain(error);
@@ -34,7 +39,8 @@ final class Errors {
         return Arrays.stream(stack)
                 .filter(frame -> frame.getModuleName() == null && !frame.getClassName().startsWith("squall.storm."))
                 .limit(3)
-                .map(frame -> " at " + frame)
+                // The frames of another thread name their class loader.
+                .map(frame -> " at " + frame.toString().replaceFirst("^app//", ""))
                 .collect(Collectors.joining());
     }
 }

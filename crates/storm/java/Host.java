@@ -1,46 +1,78 @@
 package squall.storm;
 
+import java.io.FileDescriptor;
+import java.io.FileInputStream;
+import java.io.FileOutputStream;
+import java.io.IOException;
 import java.io.InputStream;
-import java.nio.charset.StandardCharsets;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import org.apache.storm.utils.Utils;
-import org.slf4j.LoggerFactory;
 
-/** The JVM of a slot. It opens tasks, passes frames to them, and sends heartbeats. */
+/** Runs the part of a topology that one slot has. It opens tasks, passes frames to them, and sends heartbeats. */
 public final class Host {
-    /** Is freed to report that the heap is full. */
-    private static byte[] reserve = new byte[4 << 20];
-    private static final byte[] HEAP_IS_FULL = "java.lang.OutOfMemoryError\n".getBytes(StandardCharsets.UTF_8);
+    /** The port of Storm's first worker. */
+    private static final int LOCAL_PORT = 6_700;
 
-    private Host() {}
+    final Link link;
 
-    /** Takes the job's file, the topology's jar and the number that Storm's API reports as the worker's port. */
-    public static void main(String[] args) throws Exception {
+    private final Map<Integer, Task> tasks = new ConcurrentHashMap<>();
+    private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
+    private volatile Worker worker;
+    private long beatsWithTasks;
+
+    private Host(Link link) {
+        this.link = link;
+        Ending.add(this);
+    }
+
+    /**
+     * Runs a JVM whose standard input is the socket. Takes the job's file, the topology's jar and the number that Storm's
+     * API reports as the worker's port.
+     */
+    public static void main(String[] args) throws IOException {
         System.setIn(InputStream.nullInputStream());
         Thread.currentThread().setName("squall-host");
-        Thread.setDefaultUncaughtExceptionHandler(Host::crash);
-        Runtime.getRuntime().addShutdownHook(new Thread(Host::limitShutdown));
+        Thread.setDefaultUncaughtExceptionHandler(Ending::onUncaught);
 
-        // Linking this call needs memory, which `crash` may not have.
-        System.err.write(HEAP_IS_FULL, 0, 0);
+        Host host = new Host(new Link(new FileInputStream(FileDescriptor.in), new FileOutputStream(FileDescriptor.in)));
+        host.serve(Path.of(args[0]), Path.of(args[1]), Integer.parseInt(args[2]));
+        System.exit(0);
+    }
 
-        Link link = new Link();
-        Map<Integer, Task> tasks = new ConcurrentHashMap<>();
-        Runnable heartbeat = () -> {
-            link.send(0, Link.HEARTBEAT, "");
-            tasks.values().removeIf(Task::isClosed);
-            tasks.values().forEach(Task::watch);
+    /** Runs a topology beside its main class, until Squall closes the socket. */
+    static void startLocal(LocalSocket socket, Path file, Path jar) throws IOException {
+        Host host = new Host(socket.accept());
+        Runnable run = () -> {
+            try (socket) {
+                host.serve(file, jar, LOCAL_PORT);
+                host.close();
+
+                Ending.remove(host);
+                host.timer.shutdown();
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
         };
-        Executors.newSingleThreadScheduledExecutor().scheduleWithFixedDelay(heartbeat, 0, 1, TimeUnit.SECONDS);
 
-        Job job = Utils.javaDeserialize(Files.readAllBytes(Path.of(args[0])), Job.class);
-        Worker worker = new Worker(job, Path.of(args[0] + ".files"), Integer.parseInt(args[2]));
-        worker.start(Path.of(args[1]));
+        Thread thread = new Thread(new Ending.TopologyThreads(), run, "squall-host");
+        thread.setDaemon(false);
+        thread.start();
+    }
+
+    private void serve(Path file, Path jar, int port) throws IOException {
+        timer.scheduleWithFixedDelay(this::beat, 0, 1, TimeUnit.SECONDS);
+
+        Job job = Utils.javaDeserialize(Files.readAllBytes(file), Job.class);
+        worker = new Worker(job, Path.of(file + ".files"), port);
+        worker.unpack(jar);
         link.send(0, Link.READY, "");
 
         // This loop never waits for a component, so one slow task cannot hold up the others.
@@ -55,29 +87,28 @@ public final class Host {
                 task.accept(frame);
             }
         }
-        System.exit(0);
     }
 
-    /** Heartbeats continue after `System.exit`, so the slot would not notice a shutdown hook that blocks. */
-    private static void limitShutdown() {
-        new Thread(() -> {
-            Utils.sleep(3_000);
-            System.err.println("the shutdown hooks did not finish within 3 s");
-            Runtime.getRuntime().halt(1);
-        }).start();
+    private void beat() {
+        link.send(0, Link.HEARTBEAT, "");
+        tasks.values().removeIf(Task::isClosed);
+        tasks.values().forEach(Task::watch);
+
+        // The worker hooks of an inactive topology start too. By now, the slot has announced all its tasks.
+        if (!tasks.isEmpty() && ++beatsWithTasks == 3) {
+            new Thread(worker::start, "squall-hooks").start();
+        }
     }
 
-    /** Ends the process, as a Storm worker does. The slot reports the last line as the cause. */
-    private static synchronized void crash(Thread thread, Throwable error) {
-        reserve = null;
-        try {
-            LoggerFactory.getLogger(Host.class).error("uncaught exception", error);
-            System.err.println(thread.getName() + " threw " + Errors.summary(error));
-        } catch (Throwable e) {
-            // Another thread has used up the reserve. This call allocates nothing.
-            System.err.write(HEAP_IS_FULL, 0, HEAP_IS_FULL.length);
-        } finally {
-            Runtime.getRuntime().halt(1);
+    /** Closes the tasks that are still open, and then runs the worker hooks. */
+    synchronized void close() {
+        List<Thread> closers = tasks.values().stream().map(Task::abort).toList();
+        for (Thread closer : closers) {
+            Ending.join(closer, 0);
+        }
+
+        if (worker != null) {
+            worker.stop();
         }
     }
 }

@@ -10,9 +10,12 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 import org.apache.storm.Config;
+import org.apache.storm.Constants;
 import org.apache.storm.Thrift;
 import org.apache.storm.daemon.StormCommon;
+import org.apache.storm.generated.Bolt;
 import org.apache.storm.generated.ComponentCommon;
+import org.apache.storm.generated.ComponentObject;
 import org.apache.storm.generated.InvalidTopologyException;
 import org.apache.storm.generated.JavaObject;
 import org.apache.storm.generated.ShellComponent;
@@ -25,14 +28,28 @@ import org.apache.storm.utils.Utils;
 /**
  * A submitted topology with its complete configuration.
  *
+ * @param topology the topology as its components see it
+ * @param wired the same with the metrics consumers and their streams. This is the graph that runs.
  * @param tasks the component of each task ID. The IDs are those that Storm assigns, with gaps for its ackers, because
  *     state providers include them in their keys.
  */
-record Job(StormTopology topology, Map<String, Object> conf, TreeMap<Integer, String> tasks) implements Serializable {
+record Job(StormTopology topology, StormTopology wired, Map<String, Object> conf, TreeMap<Integer, String> tasks)
+        implements Serializable {
     /** Completes a submission as Nimbus does. */
     static Job of(String name, Map<String, Object> settings, StormTopology topology) throws InvalidTopologyException {
-        Job job = new Job(topology.deepCopy(), new HashMap<>(Utils.readStormConfig()), new TreeMap<>());
+        StormTopology copy = topology.deepCopy();
+        Job job = new Job(copy, copy, new HashMap<>(Utils.readStormConfig()), new TreeMap<>());
+        boolean hasZooKeeperLogin = job.conf.get(Config.STORM_ZOOKEEPER_AUTH_SCHEME) != null;
         job.conf.putAll(settings);
+
+        // Each submission generates a password, which would lock the next one out of Trident's nodes.
+        if (!hasZooKeeperLogin) {
+            job.conf.remove(Config.STORM_ZOOKEEPER_TOPOLOGY_AUTH_SCHEME);
+            job.conf.remove(Config.STORM_ZOOKEEPER_TOPOLOGY_AUTH_PAYLOAD);
+        }
+        // The name belongs to the machine that submits.
+        job.conf.remove(Config.STORM_LOCAL_HOSTNAME);
+
         job.conf.put(Config.TOPOLOGY_NAME, name);
         job.conf.put(Config.STORM_ID, name + "-" + System.currentTimeMillis());
         job.mergeSerializers();
@@ -49,8 +66,43 @@ record Job(StormTopology topology, Map<String, Object> conf, TreeMap<Integer, St
 
         // This also validates the graph.
         job.tasks.putAll(StormCommon.stormTaskInfo(job.topology, job.conf));
-        job.tasks.values().removeIf(Utils::isSystemId);
-        return job;
+
+        Job complete = new Job(copy, job.withConsumers(), job.conf, job.tasks);
+        complete.tasks.values().retainAll(complete.components());
+        return complete;
+    }
+
+    private StormTopology withConsumers() {
+        StormTopology graph = topology.deepCopy();
+        Map<String, Bolt> consumers = StormCommon.metricsConsumerBoltSpecs(conf, graph);
+        for (String name : missingConsumers()) {
+            // A second consumer of one class has a number after its name.
+            consumers.keySet().removeIf(id -> id.replaceFirst("#\\d+$", "").equals(Constants.METRICS_COMPONENT_ID_PREFIX + name));
+        }
+
+        if (!consumers.isEmpty()) {
+            StormCommon.addMetricStreams(graph);
+            consumers.forEach(graph::put_to_bolts);
+        }
+        return graph;
+    }
+
+    /** Returns the metrics consumers whose classes no worker would find. */
+    List<String> missingConsumers() {
+        List<String> missing = new ArrayList<>();
+        for (Object entry : list(conf, Config.TOPOLOGY_METRICS_CONSUMER_REGISTER)) {
+            String name = String.valueOf(((Map<?, ?>) entry).get("class"));
+            boolean isShipped = Job.class.getClassLoader().getResource(name.replace('.', '/') + ".class") != null;
+            if (!isShipped && list(conf, Config.TOPOLOGY_CLASSPATH).isEmpty()) {
+                missing.add(name);
+            }
+        }
+        return missing;
+    }
+
+    /** Returns true if the topology has a metrics consumer or reporter. */
+    boolean hasMetricsReaders() {
+        return wired.get_bolts_size() > topology.get_bolts_size() || !list(conf, Config.TOPOLOGY_METRICS_REPORTERS).isEmpty();
     }
 
     /** Gives all components the same Kryo registrations, so that they agree on the IDs of classes. */
@@ -77,7 +129,7 @@ record Job(StormTopology topology, Map<String, Object> conf, TreeMap<Integer, St
 
     /** Returns the components in the order in which both Storm and Squall number their tasks. */
     List<String> components() {
-        return ThriftTopologyUtils.getComponentIds(topology).stream().sorted().toList();
+        return ThriftTopologyUtils.getComponentIds(wired).stream().sorted().toList();
     }
 
     /** Returns a component's streams. Messages identify a stream by its index in this list. */
@@ -86,7 +138,7 @@ record Job(StormTopology topology, Map<String, Object> conf, TreeMap<Integer, St
     }
 
     ComponentCommon common(String component) {
-        return ThriftTopologyUtils.getComponentCommon(topology, component);
+        return ThriftTopologyUtils.getComponentCommon(wired, component);
     }
 
     boolean isSpout(String component) {
@@ -109,12 +161,15 @@ record Job(StormTopology topology, Map<String, Object> conf, TreeMap<Integer, St
         return timeout;
     }
 
+    ComponentObject code(String component) {
+        return isSpout(component)
+                ? wired.get_spouts().get(component).get_spout_object()
+                : wired.get_bolts().get(component).get_bolt_object();
+    }
+
     /** Creates a new instance of a spout or bolt. */
     Object instantiate(String component) {
-        Object code = Utils.getSetComponentObject(isSpout(component)
-                ? topology.get_spouts().get(component).get_spout_object()
-                : topology.get_bolts().get(component).get_bolt_object());
-
+        Object code = Utils.getSetComponentObject(code(component));
         if (code instanceof ShellComponent shell) {
             return isSpout(component) ? new ShellSpout(shell) : new ShellBolt(shell);
         }

@@ -6,11 +6,13 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.storm.Config;
+import org.apache.storm.Constants;
 import org.apache.storm.daemon.StormCommon;
 import org.apache.storm.hooks.info.SpoutAckInfo;
 import org.apache.storm.hooks.info.SpoutFailInfo;
 import org.apache.storm.spout.ISpout;
 import org.apache.storm.spout.ISpoutOutputCollector;
+import org.apache.storm.spout.ShellSpout;
 import org.apache.storm.spout.SpoutOutputCollector;
 
 /** Runs a spout. Its message IDs stay here, and the slot knows them by number. */
@@ -19,6 +21,13 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
     private static final byte ACTIVATE = 'v';
     /** The pause after a call that emitted nothing, as in Storm's default wait strategy. */
     private static final long IDLE_NANOS = 1_000_000;
+
+    /** Takes the place of a pending message whose latency is measured. */
+    private record Timed(Object message, String stream, long startMillis) {
+        long age() {
+            return System.currentTimeMillis() - startMillis;
+        }
+    }
 
     private final boolean hasAckers = StormCommon.hasAckers(worker.job.conf());
     private final int maxPending = Job.number(conf, Config.TOPOLOGY_MAX_SPOUT_PENDING, 0);
@@ -36,8 +45,15 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
 
     @Override
     void open(Object component) {
+        if (component instanceof ShellSpout) {
+            outbox.exempt(thread -> true);
+        }
+
         spout = (ISpout) component;
         spout.open(conf, context, new SpoutOutputCollector(this));
+        if (KafkaLag.isKnown(spout)) {
+            KafkaLag.watch(this);
+        }
     }
 
     @Override
@@ -48,6 +64,7 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
             return Long.MAX_VALUE;
         }
 
+        outbox.awaitRoom();
         countCall();
         spout.nextTuple();
         countCall();
@@ -67,7 +84,7 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
 
     @Override
     void receive(ByteBuffer commands) {
-        while (commands.hasRemaining()) {
+        while (commands.hasRemaining() && !isAborted()) {
             byte command = commands.get();
             long number = commands.getLong();
 
@@ -75,7 +92,7 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
             switch (command) {
                 case Outbox.ACK -> ack(pending.remove(number));
                 case Outbox.FAIL -> fail(pending.remove(number));
-                case Outbox.DONE -> outbox.done();
+                case Outbox.DONE -> outbox.done(0);
                 case DEMAND -> demand = number;
                 case ACTIVATE -> setActive(number != 0);
                 default -> throw new IllegalStateException("unknown command " + command);
@@ -93,24 +110,47 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
         isActive = active;
     }
 
-    private void ack(Object message) {
+    private void ack(Object entry) {
+        Object message = entry;
+        Long millis = null;
+        if (entry instanceof Timed timed) {
+            message = timed.message;
+            millis = timed.age();
+            samples.builtIn.spoutAckedTuple(timed.stream, millis);
+        }
+
         spout.ack(message);
         if (!context.getHooks().isEmpty()) {
-            new SpoutAckInfo(message, place.task(), null).applyOn(context);
+            new SpoutAckInfo(message, place.task(), millis).applyOn(context);
         }
     }
 
-    private void fail(Object message) {
+    private void fail(Object entry) {
+        Object message = entry;
+        Long millis = null;
+        if (entry instanceof Timed timed) {
+            message = timed.message;
+            millis = timed.age();
+            samples.builtIn.spoutFailedTuple(timed.stream);
+        }
+
         spout.fail(message);
-        new SpoutFailInfo(message, place.task(), null).applyOn(context);
+        new SpoutFailInfo(message, place.task(), millis).applyOn(context);
     }
 
     @Override
+    void emitMetrics(List<Object> values) {
+        emit(Constants.METRICS_STREAM_ID, values, null);
+    }
+
+    /** Pending messages stay unanswered. A spout without retries would take a `fail` as final, and commit past it. */
+    @Override
     void close() {
-        // A spout that took these messages from a queue can then return them.
-        List.copyOf(pending.values()).forEach(this::fail);
-        setActive(false);
-        spout.close();
+        try {
+            setActive(false);
+        } finally {
+            spout.close();
+        }
     }
 
     @Override
@@ -126,7 +166,7 @@ final class SpoutTask extends Task implements ISpoutOutputCollector {
     private List<Integer> emit(String stream, Integer direct, List<Object> values, Object message) {
         long id = message != null && hasAckers ? lastId.incrementAndGet() : 0;
         if (id != 0) {
-            pending.put(id, message);
+            pending.put(id, samples.takesNext() ? new Timed(message, stream, System.currentTimeMillis()) : message);
         }
 
         List<Integer> receivers;

@@ -20,6 +20,8 @@ import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ArrayBlockingQueue;
+import java.util.concurrent.BlockingQueue;
 import org.apache.storm.generated.ClusterSummary;
 import org.apache.storm.generated.KillOptions;
 import org.apache.storm.generated.Nimbus;
@@ -32,15 +34,27 @@ import org.apache.storm.generated.TopologySummary;
 import org.apache.storm.utils.NimbusClient;
 import org.apache.storm.utils.Utils;
 
-/** Runs a jar's main class, and passes its calls of Nimbus to Squall as lines of JSON. Standard input is the socket. */
+/**
+ * Runs a jar's main class, and passes its calls of Nimbus to Squall as lines of JSON. Standard input is the socket.
+ *
+ * <p>In a local run, the topologies run in this JVM too. It then lasts until Squall closes the socket.
+ */
 public final class Submit implements InvocationHandler {
     private final BufferedReader answers =
             new BufferedReader(new InputStreamReader(new FileInputStream(FileDescriptor.in), StandardCharsets.UTF_8));
     private final OutputStream requests = new FileOutputStream(FileDescriptor.in);
     private final Path folder;
+    private final String jar = System.getProperty("storm.jar");
+    /** In a local run, a thread reads the answers, so that it also sees the socket close. */
+    private final Thread listener = new Thread(this::listen, "squall-submit");
+    private final BlockingQueue<String> heard = new ArrayBlockingQueue<>(1);
 
     private Submit(Path folder) {
         this.folder = folder;
+    }
+
+    static boolean isLocal() {
+        return Boolean.getBoolean("squall.local");
     }
 
     /** Takes a folder for the topologies, the main class and its arguments. */
@@ -49,21 +63,58 @@ public final class Submit implements InvocationHandler {
         Submit submit = new Submit(Path.of(args[0]));
         Class<?>[] nimbus = {Nimbus.Iface.class};
         new NimbusClient.LocalOverride((Nimbus.Iface) Proxy.newProxyInstance(Submit.class.getClassLoader(), nimbus, submit));
+        if (isLocal()) {
+            submit.listener.setDaemon(true);
+            submit.listener.start();
+        }
 
         try {
             Method main = Class.forName(args[1]).getMethod("main", String[].class);
             main.setAccessible(true);
             main.invoke(null, (Object) Arrays.copyOfRange(args, 2, args.length));
         } catch (ClassNotFoundException | NoSuchMethodException e) {
-            System.err.println("the jar has no class " + args[1] + " with a main method");
-            System.exit(1);
+            submit.ask("fail", "the jar has no class " + args[1] + " with a main method");
         } catch (InvocationTargetException e) {
             submit.fail(e.getCause());
         } catch (ReflectiveOperationException | LinkageError e) {
             submit.fail(e);
         }
+
+        if (isLocal()) {
+            awaitOwnThreads();
+            submit.ask("end", null);
+            Ending.join(submit.listener, 0);
+        }
     }
 
+    /** Waits for the threads that would keep the main class's JVM alive. Those of its topologies are in other groups. */
+    private static void awaitOwnThreads() {
+        Thread self = Thread.currentThread();
+        boolean hasWaited = true;
+        while (hasWaited) {
+            hasWaited = false;
+            for (Thread thread : Thread.getAllStackTraces().keySet()) {
+                if (thread != self && !thread.isDaemon() && self.getThreadGroup().parentOf(thread.getThreadGroup())) {
+                    Thread.interrupted();
+                    Ending.join(thread, 0);
+                    hasWaited = true;
+                }
+            }
+        }
+    }
+
+    private void listen() {
+        try {
+            for (String answer = answers.readLine(); answer != null; answer = answers.readLine()) {
+                heard.add(answer);
+            }
+        } catch (IOException e) {
+            // Squall has ended.
+        }
+        System.exit(0);
+    }
+
+    /** Reports the main class's failure. Squall does not answer. */
     private void fail(Throwable error) throws IOException {
         Unsupported feature = Unsupported.causing(error);
         if (feature != null) {
@@ -71,8 +122,7 @@ public final class Submit implements InvocationHandler {
         }
 
         error.printStackTrace();
-        System.err.println(Errors.summary(error));
-        System.exit(1);
+        ask(Errors.has(error, ClassNotFoundException.class) ? "lack_class" : "fail", Errors.summary(error));
     }
 
     @Override
@@ -113,11 +163,26 @@ public final class Submit implements InvocationHandler {
 
         Path file = Files.createTempFile(folder, "job", null);
         Files.write(file, Utils.javaSerialize(job));
-        return ask("submit", Map.of(
-                "graph", Graph.describe(job),
-                "file", file.toString(),
-                "inactive", options.get_initial_status() == TopologyInitialStatus.INACTIVE,
-                "warnings", Unsupported.warnings(job)));
+
+        List<String> warnings = Unsupported.warnings(job);
+        String unmet = isLocal() ? Graph.unmetSetting(job) : null;
+        if (unmet != null) {
+            warnings.add(args[0] + " needs " + unmet + ", so it gets its own JVM, and shares no static fields with the main class");
+        }
+        LocalSocket socket = isLocal() && unmet == null ? new LocalSocket(Path.of(file + ".socket")) : null;
+
+        Map<String, Object> request = new HashMap<>();
+        request.put("graph", Graph.describe(job));
+        request.put("file", file.toString());
+        request.put("socket", socket == null ? null : socket.path.toString());
+        request.put("inactive", options.get_initial_status() == TopologyInitialStatus.INACTIVE);
+        request.put("warnings", warnings);
+        ask("submit", request);
+
+        if (socket != null) {
+            Host.startLocal(socket, file, Path.of(jar));
+        }
+        return null;
     }
 
     private Object kill(String name, KillOptions options) throws IOException, NotAliveException {
@@ -151,17 +216,28 @@ public final class Submit implements InvocationHandler {
         return topologies;
     }
 
-    /** Sends a request, and returns the answer. If the request fails, Squall reports that and ends this process. */
+    /** Sends a request, and returns the answer. If the request fails, Squall reports that and never answers. */
     private synchronized Map<String, Object> ask(String kind, Object body) throws IOException {
         Map<String, Object> request = new HashMap<>();
         request.put(kind, body);
         requests.write(Job.json(request));
         requests.write('\n');
 
-        String answer = answers.readLine();
+        String answer = isLocal() ? awaitAnswer() : answers.readLine();
         if (answer == null) {
-            Runtime.getRuntime().halt(1);
+            System.exit(1);
         }
         return Utils.parseJson(answer);
+    }
+
+    /** An interrupt must not leave the answer to the next request. */
+    private String awaitAnswer() {
+        try {
+            return heard.take();
+        } catch (InterruptedException e) {
+            String answer = awaitAnswer();
+            Thread.currentThread().interrupt();
+            return answer;
+        }
     }
 }

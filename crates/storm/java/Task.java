@@ -1,15 +1,23 @@
 package squall.storm;
 
 import java.nio.ByteBuffer;
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.storm.Config;
+import org.apache.storm.Constants;
+import org.apache.storm.ICredentialsListener;
 import org.apache.storm.hooks.ITaskHook;
+import org.apache.storm.metric.api.IMetricsConsumer.DataPoint;
+import org.apache.storm.metric.api.IMetricsConsumer.TaskInfo;
 import org.apache.storm.task.IErrorReporter;
 import org.apache.storm.task.TopologyContext;
+import org.apache.storm.tuple.Values;
 import org.apache.storm.utils.ReflectionUtils;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -22,12 +30,17 @@ abstract class Task implements IErrorReporter {
     /** A closing task's call is interrupted after the first time, and abandoned after the second. */
     private static final int INTERRUPT_SECONDS = 2;
     private static final int ABANDON_SECONDS = 20;
+    /** When the JVM ends, an interrupted call has this long before the component is closed in spite of it. */
+    private static final long ABORT_MILLIS = 100;
+    /** Makes the task's thread read its metrics. */
+    private static final Link.Frame METRICS = new Link.Frame(0, Link.HEARTBEAT, null);
 
     final Worker worker;
     final Worker.Place place;
     final Outbox outbox;
     final Map<String, Object> conf;
     final TopologyContext context;
+    final Samples samples;
     Emitter emitter;
 
     /** The slot bounds this queue: it sends a bolt two batches at a time, and a spout only answers. */
@@ -36,7 +49,12 @@ abstract class Task implements IErrorReporter {
     private final AtomicLong calls = new AtomicLong();
     private final int stuckSeconds;
     private final Thread thread;
+    private final Metrics metrics;
+    private final AtomicBoolean areMetricsQueued = new AtomicBoolean();
+    private final Object closeLock = new Object();
+    private volatile boolean isOpen;
     private volatile boolean isClosing;
+    private volatile boolean isAborted;
     private volatile boolean isClosed;
     private volatile long errorSecond;
 
@@ -50,9 +68,12 @@ abstract class Task implements IErrorReporter {
         this.place = place;
         this.outbox = outbox;
         conf = worker.job.conf(place.component());
-        context = worker.context(place.task());
+        metrics = new Metrics(worker, place.component(), place.task());
+        context = worker.context(place.task(), metrics);
+        samples = new Samples(worker, context, conf);
         stuckSeconds = worker.job.messageTimeout();
         thread = new Thread(this::run, place.component() + "[" + place.task() + "]");
+        thread.setUncaughtExceptionHandler(Ending::crash);
         worker.add(place.task());
     }
 
@@ -62,6 +83,9 @@ abstract class Task implements IErrorReporter {
     abstract long step();
 
     abstract void receive(ByteBuffer data);
+
+    /** Emits a tuple for the metrics consumers. */
+    abstract void emitMetrics(List<Object> values);
 
     abstract void close();
 
@@ -82,27 +106,91 @@ abstract class Task implements IErrorReporter {
     }
 
     private void run() {
-        emitter = new Emitter(worker, context, outbox);
+        worker.start();
+        emitter = new Emitter(worker, context, outbox, samples);
         for (Object hook : Job.list(conf, Config.TOPOLOGY_AUTO_TASK_HOOKS)) {
             context.addTaskHook(ReflectionUtils.<ITaskHook>newInstance((String) hook));
         }
 
+        Object component = worker.job.instantiate(place.component());
+        if (component instanceof ICredentialsListener listener) {
+            listener.setCredentials(new HashMap<>());
+        }
+
         countCall();
-        open(worker.job.instantiate(place.component()));
+        open(component);
         countCall();
+        isOpen = true;
         outbox.signal(Link.START, "");
 
+        collectMetrics();
         serve();
 
-        // A failed cleanup must not end the tasks that stay in this process.
-        try {
-            Thread.interrupted();
-            close();
-            context.getHooks().forEach(ITaskHook::cleanup);
-        } catch (RuntimeException e) {
-            LOG.error("cannot close the task", e);
-        }
+        Thread.interrupted();
+        closeOnce();
         finish();
+    }
+
+    /** Closes the hooks and then the component. A failure must not keep other tasks from closing. */
+    private void closeOnce() {
+        synchronized (closeLock) {
+            if (!isOpen) {
+                return;
+            }
+            isOpen = false;
+
+            try {
+                try {
+                    context.getHooks().forEach(ITaskHook::cleanup);
+                } finally {
+                    close();
+                }
+            } catch (RuntimeException e) {
+                LOG.error("cannot close the task", e);
+            }
+        }
+    }
+
+    /** Closes the task without its queued work, because the JVM ends. Returns a thread that ends when that is done. */
+    final Thread abort() {
+        isAborted = true;
+        if (!isClosing) {
+            isClosing = true;
+            outbox.release();
+            thread.interrupt();
+            inbox.add(new Link.Frame(0, Link.CLOSE, null));
+        }
+
+        Thread closer = new Thread(() -> {
+            Ending.join(thread, ABORT_MILLIS);
+            closeOnce();
+        }, thread.getName() + "-close");
+        closer.start();
+        return closer;
+    }
+
+    private void collectMetrics() {
+        areMetricsQueued.set(false);
+
+        countCall();
+        metrics.collect(this::sendMetrics, this);
+        Metrics ofJvm = worker.systemMetrics(this);
+        if (ofJvm != null) {
+            ofJvm.collect(this::sendMetrics, this);
+        }
+        countCall();
+    }
+
+    private void sendMetrics(TaskInfo source, List<DataPoint> points) {
+        for (DataPoint point : points) {
+            if (point.name.equals(KafkaLag.METRIC) && point.value instanceof Map<?, ?> offsets) {
+                KafkaLag.report(offsets, outbox);
+            }
+        }
+
+        if (emitter.hasStream(Constants.METRICS_STREAM_ID)) {
+            emitMetrics(new Values(source, points));
+        }
     }
 
     private void serve() {
@@ -112,8 +200,11 @@ abstract class Task implements IErrorReporter {
                 for (; frame != null; frame = inbox.poll()) {
                     if (frame.kind() == Link.CLOSE) {
                         return;
+                    } else if (frame != METRICS) {
+                        receive(frame.body());
+                    } else if (!isClosing) {
+                        collectMetrics();
                     }
-                    receive(frame.body());
                 }
             } catch (InterruptedException e) {
                 // Only a frame ends the task.
@@ -138,6 +229,14 @@ abstract class Task implements IErrorReporter {
         }
     }
 
+    final boolean isClosing() {
+        return isClosing;
+    }
+
+    final boolean isAborted() {
+        return isAborted;
+    }
+
     final boolean isClosed() {
         return isClosed;
     }
@@ -157,8 +256,15 @@ abstract class Task implements IErrorReporter {
         return false;
     }
 
-    /** Reports a call that outlasts the message timeout, and ends one that delays closing. Called each second. */
+    /**
+     * Schedules the metrics, reports a call that outlasts the message timeout, and ends one that delays closing. Called
+     * each second.
+     */
     final void watch() {
+        if (isOpen && !areMetricsQueued.getAndSet(true)) {
+            inbox.add(METRICS);
+        }
+
         long call = calls.get();
         boolean isSameCall = call % 2 == 1 && call == watchedCall;
         watchedCall = call;
@@ -183,9 +289,13 @@ abstract class Task implements IErrorReporter {
     @Override
     public final void reportError(Throwable error) {
         LOG.error("{} reported an error", place.component(), error);
+        if (error == null) {
+            return;
+        }
+        Ending.onReported(error);
 
         long second = System.currentTimeMillis() / 1000;
-        if (error != null && second != errorSecond) {
+        if (second != errorSecond) {
             errorSecond = second;
             outbox.signal(Link.ERROR, Errors.summary(error));
         }

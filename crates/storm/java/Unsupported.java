@@ -1,13 +1,20 @@
 package squall.storm;
 
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.io.ObjectInputFilter;
+import java.io.ObjectInputStream;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import org.apache.storm.Config;
 import org.apache.storm.drpc.DRPCSpout;
 import org.apache.storm.drpc.ReturnResults;
+import org.apache.storm.generated.ComponentObject;
 import org.apache.storm.generated.SubmitOptions;
+import org.apache.storm.trident.spout.RichSpoutBatchTriggerer;
 import org.apache.storm.trident.topology.MasterBatchCoordinator;
-import org.apache.storm.trident.topology.TridentBoltExecutor;
 import org.apache.storm.utils.Utils;
 
 /** A feature of Storm that cannot work on Squall. The message is the feature's name. */
@@ -53,14 +60,21 @@ final class Unsupported extends RuntimeException {
     }
 
     /** Throws if a topology needs a missing feature. */
-    static void check(Job job, SubmitOptions options) {
-        List<Object> components = job.components().stream().map(job::instantiate).toList();
-
-        if (components.stream().anyMatch(it -> it instanceof MasterBatchCoordinator || it instanceof TridentBoltExecutor)) {
-            throw new Unsupported("Trident", "port the topology to a pipeline, which is exactly once without ZooKeeper");
+    static void check(Job job, SubmitOptions options) throws IOException, ClassNotFoundException {
+        boolean isTrident = false;
+        for (String name : job.components()) {
+            Object component = job.instantiate(name);
+            boolean wrapsDrpc = component instanceof RichSpoutBatchTriggerer && classesIn(job.code(name)).contains(DRPCSpout.class);
+            if (wrapsDrpc || component instanceof DRPCSpout || component instanceof ReturnResults) {
+                throw drpc();
+            }
+            isTrident |= component instanceof MasterBatchCoordinator;
         }
-        if (components.stream().anyMatch(it -> it instanceof DRPCSpout || it instanceof ReturnResults)) {
-            throw drpc();
+
+        // Trident would fall back to the ZooKeeper of a Storm cluster.
+        if (isTrident && Job.list(job.conf(), Config.TRANSACTIONAL_ZOOKEEPER_SERVERS).isEmpty()) {
+            String settings = "-c 'transactional.zookeeper.servers=[\"HOST\"]' -c transactional.zookeeper.port=2181";
+            throw new Unsupported("Trident without ZooKeeper", "name a ZooKeeper for its transactions with " + settings);
         }
         if (options.is_set_creds() && options.get_creds().get_creds_size() > 0) {
             throw new Unsupported("Nimbus's credentials", "remove topology.auto-credentials, and log in from the components");
@@ -72,13 +86,28 @@ final class Unsupported extends RuntimeException {
         }
     }
 
+    /** Returns the classes of all objects in a serialized component. */
+    private static Set<Class<?>> classesIn(ComponentObject code) throws IOException, ClassNotFoundException {
+        Set<Class<?>> classes = new HashSet<>();
+        try (ObjectInputStream in = new ObjectInputStream(new ByteArrayInputStream(code.get_serialized_java()))) {
+            in.setObjectInputFilter(object -> {
+                classes.add(object.serialClass());
+                return ObjectInputFilter.Status.UNDECIDED;
+            });
+            in.readObject();
+        }
+        return classes;
+    }
+
     /** Returns a warning for each setting that has no effect. */
     static List<String> warnings(Job job) {
         List<String> warnings = new ArrayList<>();
-        var defaults = Utils.readDefaultConfig();
+        for (String name : job.missingConsumers()) {
+            warnings.add("the metrics consumer " + name + " is ignored, because its class is missing; pass its jar with --jars");
+        }
 
+        var defaults = Utils.readDefaultConfig();
         for (String key : List.of(
-                Config.TOPOLOGY_METRICS_CONSUMER_REGISTER,
                 Config.TOPOLOGY_EVENTLOGGER_EXECUTORS,
                 Config.TOPOLOGY_SCHEDULER_STRATEGY,
                 Config.TOPOLOGY_SCHEDULER_FAVORED_NODES,

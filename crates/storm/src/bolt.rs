@@ -9,6 +9,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use squall::metrics::Histogram;
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Token, Tuple};
 
 use crate::jvm::{Channel, Jvm};
@@ -23,6 +24,8 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 const BATCH_TIME: Duration = Duration::from_millis(50);
 /// The runtime holds a call's output until the call returns, which it does after this much.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
+/// The runtime shows this histogram as the execute latency. Its own would have only the time to fill a batch.
+const EXECUTE_METRIC: &str = "squall.execute_ns";
 
 /// The parts that all instances of a bolt share.
 pub(crate) struct Definition {
@@ -35,7 +38,6 @@ pub(crate) struct Definition {
 
 pub(crate) struct JavaBolt {
     definition: Arc<Definition>,
-    has_started: bool,
     task: Option<Task>,
 }
 
@@ -43,6 +45,7 @@ struct Task {
     definition: Arc<Definition>,
     channel: Channel,
     carriers: Vec<StreamHandle>,
+    execute_ns: Histogram,
     tokens: Tokens,
     row: Row,
     batch: Vec<u8>,
@@ -159,6 +162,7 @@ impl Task {
                 record::DONE => {
                     let (began, rows) = self.running.pop_front().ok_or(Malformed)?;
                     self.row_limit = next_row_limit(self.row_limit, rows, began.elapsed());
+                    self.execute_ns.record_n(records.u64()? / rows as u64, rows as u64);
                 }
                 _ => return Err(Malformed),
             }
@@ -169,16 +173,15 @@ impl Task {
 
 impl JavaBolt {
     pub fn new(definition: Arc<Definition>) -> Self {
-        Self { definition, has_started: false, task: None }
+        Self { definition, task: None }
     }
 
-    /// Starts the Java bolt at the first call. `prepare` would be too early: a moving task's old instance still runs
-    /// then, and may hold a port or have state to save.
+    /// Returns the task. The caller starts it, because `prepare` would be too early: a moving task's old instance still
+    /// runs then, and may hold a port or have state to save.
     fn task(&mut self, out: &Collector<'_>) -> Result<&mut Task> {
         let task = self.task.as_mut().ok_or("the bolt is not prepared")?;
-        if !std::mem::replace(&mut self.has_started, true) {
+        if !task.channel.has_started() {
             task.channel.set_waker(&out.waker());
-            task.channel.send(kind::START, &[]);
         }
         Ok(task)
     }
@@ -195,8 +198,9 @@ impl Bolt for JavaBolt {
 
         self.task = Some(Task {
             definition: Arc::clone(&self.definition),
-            channel: jvm.open(context.task(), Waker::noop().clone(), context.health()),
+            channel: jvm.open(context.task(), Waker::noop().clone(), context.health(), None),
             carriers: carriers.collect::<Result<_, _>>()?,
+            execute_ns: context.histogram(EXECUTE_METRIC),
             tokens: Tokens { young: HashMap::new(), old: HashMap::new(), rotated: Instant::now(), last_id: 0 },
             row: Row::default(),
             batch: Vec::new(),
@@ -210,6 +214,7 @@ impl Bolt for JavaBolt {
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let task = self.task(out)?;
+        task.channel.start();
         let sender = tuple.source_task();
 
         task.batch.extend(task.tokens.add(out.keep()).to_be_bytes());
@@ -224,7 +229,12 @@ impl Bolt for JavaBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        self.task(out)?.exchange(0, out);
+        let task = self.task(out)?;
+        if !task.definition.jvm.as_ref().is_some_and(|jvm| jvm.awaits_activation()) {
+            task.channel.start();
+        }
+
+        task.exchange(0, out);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The folder from which a JVM runs. A submission fills it with links, and a slot unpacks its attachments into it.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
@@ -12,8 +13,13 @@ pub(crate) const HOST: &str = "host";
 pub(crate) const STORM: &str = "storm";
 /// The subfolder with the topology's jar, followed by its libraries.
 pub(crate) const JARS: &str = "jars";
+/// The subfolder with the files of Storm's `conf` folder.
+pub(crate) const CONF: &str = "conf";
 /// Each subfolder is one attachment, so that topologies share those that are equal.
-pub(crate) const PARTS: [&str; 3] = [HOST, STORM, JARS];
+pub(crate) const PARTS: [&str; 4] = [HOST, STORM, JARS, CONF];
+/// `STORM_CONF_DIR` can name a folder with much more than settings.
+const MAX_CONF_BYTES: u64 = 64 << 20;
+const MAX_CONF_ENTRIES: usize = 10_000;
 
 /// The folder's absolute path.
 pub(crate) struct Folder(pub PathBuf);
@@ -47,15 +53,54 @@ impl Folder {
         Ok(())
     }
 
+    /// Creates a subfolder with links to the files in `conf`, if that exists. Returns a warning for each that it omits.
+    pub fn link_conf(&self, conf: &Path) -> io::Result<Vec<String>> {
+        fs::create_dir(self.0.join(CONF))?;
+        let mut unvisited = VecDeque::from(entries(conf).unwrap_or_default());
+        let mut warnings = Vec::new();
+        let mut bytes = 0;
+
+        for _ in 0..MAX_CONF_ENTRIES {
+            let Some(path) = unvisited.pop_front() else { return Ok(warnings) };
+            let link = self.0.join(CONF).join(path.strip_prefix(conf).map_err(io::Error::other)?);
+            if let Ok(children) = entries(&path) {
+                fs::create_dir(link)?;
+                unvisited.extend(children);
+                continue;
+            }
+
+            // Opening a pipe would block.
+            if !path.is_file() || File::open(&path).is_err() {
+                warnings.push(format!("{} is not on the workers' class path: it cannot be read", path.display()));
+                continue;
+            }
+
+            let size = path.metadata()?.len();
+            if bytes + size > MAX_CONF_BYTES {
+                warnings.push(format!("{} is not on the workers' class path: the limit is 64 MiB", path.display()));
+                continue;
+            }
+            bytes += size;
+            std::os::unix::fs::symlink(path.canonicalize()?, link)?;
+        }
+
+        let folder = conf.display();
+        warnings.push(format!("only {MAX_CONF_ENTRIES} entries of {folder} are on the workers' class path"));
+        Ok(warnings)
+    }
+
     /// Returns the topology's own jar.
     pub fn jar(&self) -> io::Result<PathBuf> {
         entries(&self.0.join(JARS))?.into_iter().next().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Returns a `java` command. As in Storm, its libraries precede the topology's jar, which precedes `class_path`.
-    pub fn java(&self, class_path: &[PathBuf]) -> io::Result<Command> {
+    /// Returns a `java` command. As in Storm, the class path has its libraries, `before`, the topology's jars and `after`.
+    pub fn java(&self, before: &[PathBuf], after: &[PathBuf]) -> io::Result<Command> {
+        let storm = entries(&self.0.join(STORM))?;
+        let jars = entries(&self.0.join(JARS))?;
+
         let mut paths = OsString::from(self.0.join(HOST));
-        for path in [entries(&self.0.join(STORM))?, entries(&self.0.join(JARS))?].iter().flatten().chain(class_path) {
+        for path in [&storm, before, &jars, after].into_iter().flatten() {
             paths.push(":");
             paths.push(path);
         }

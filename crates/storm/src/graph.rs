@@ -19,6 +19,8 @@ pub(crate) struct Graph {
 #[derive(Deserialize, Serialize)]
 pub(crate) struct JvmOptions {
     pub heap_mib: u32,
+    /// The system properties that come from settings.
+    pub properties: BTreeMap<String, String>,
     pub options: Vec<String>,
     pub class_path: Vec<PathBuf>,
     pub environment: BTreeMap<String, String>,
@@ -33,6 +35,8 @@ pub(crate) struct Component {
     pub executors: u32,
     pub tasks: u32,
     pub cpu_percent: u32,
+    /// Whether the JVM reports the spout's unread records.
+    pub has_lag: bool,
     pub streams: Vec<Stream>,
     pub inputs: Vec<Input>,
 }

@@ -18,16 +18,28 @@ macro_rules! sources {
 const SOURCES: &[(&str, &str)] = sources![
     BoltTask,
     Codec,
+    Constant,
+    Copier,
     Emitter,
+    Ending,
     Errors,
+    FieldCopy,
     Graph,
+    Handoff,
     Host,
+    JavaCopy,
     Job,
+    KafkaLag,
     Link,
+    LocalSocket,
+    Metrics,
     Outbox,
+    Samples,
+    Shape,
     SpoutTask,
     Submit,
     Task,
+    Uncopyable,
     Unsupported,
     Worker
 ];
@@ -37,6 +49,8 @@ pub struct Jar {
     pub(crate) folder: Folder,
     /// The folder of `storm.yaml`.
     pub(crate) settings: PathBuf,
+    /// A warning for each file of that folder which the workers do not get.
+    pub warnings: Vec<String>,
     _temporary: TempDir,
 }
 
@@ -61,7 +75,8 @@ impl Jar {
         compile(&folder.0)?;
 
         let settings = std::env::var_os("STORM_CONF_DIR").map_or_else(|| home.join("conf"), PathBuf::from);
-        Ok(Self { folder, settings, _temporary: temporary })
+        let warnings = folder.link_conf(&settings)?;
+        Ok(Self { folder, settings, warnings, _temporary: temporary })
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -10,10 +12,12 @@ use squall::{Config, TopologyBuilder};
 use squall_types::topology::settings::STORM_JAR;
 
 use crate::error::StormError;
-use crate::folder::{Folder, PARTS};
+use crate::folder::{CONF, Folder, PARTS};
 use crate::graph::Graph;
 use crate::jar::Jar;
+use crate::java::Java;
 use crate::jvm::Jvm;
+use crate::main_class::MainClass;
 use crate::topology;
 
 /// The attachment with the serialized components and their configuration.
@@ -30,6 +34,8 @@ const MIN_TIMEOUT_SECONDS: u32 = 3;
 pub struct Job {
     graph: Graph,
     file: PathBuf,
+    /// The place at which the main class's JVM offers to run the topology.
+    socket: Option<PathBuf>,
     /// Whether the spouts start paused.
     pub inactive: bool,
     /// The settings that have no effect.
@@ -62,16 +68,22 @@ impl Job {
         Ok(files)
     }
 
-    /// Starts a JVM, and returns the topology that uses it. `on_crash` is called if the JVM ends first.
+    /// Returns the topology for a local run. It uses the JVM of `main` if that has offered it, and otherwise starts one.
+    /// `on_crash` is called if the JVM ends first.
     ///
     /// # Errors
     /// Fails if Java cannot be started.
     pub fn start(
         &self,
         jar: &Jar,
+        main: Option<&MainClass>,
         on_crash: impl FnOnce(StormError) + Send + 'static,
     ) -> Result<TopologyBuilder, StormError> {
-        start(&self.graph, &jar.folder, &self.file, FIRST_PORT, on_crash)
+        let (java, socket) = match main.zip(self.socket.as_ref()) {
+            Some((main, path)) => (main.java(), UnixStream::connect(path)?),
+            None => spawn(&self.graph, &jar.folder, &self.file, FIRST_PORT)?,
+        };
+        connect(&self.graph, java, socket, on_crash)
     }
 }
 
@@ -92,12 +104,11 @@ fn start_in_slot() -> Result<TopologyBuilder, StormError> {
         folder.unpack(&attachment(&format!("{part}.tar"))?)?;
     }
     fs::copy(attachment(JOB)?, JOB)?;
-    // Storm's usual JVM options write their logs here.
-    fs::create_dir_all("artifacts")?;
 
     let graph = serde_json::from_slice(&fs::read(attachment(GRAPH)?)?).map_err(io::Error::from)?;
     let slot = folder.0.parent().and_then(|slot| slot.file_name()?.to_str()?.parse().ok());
-    start(&graph, &folder, &folder.0.join(JOB), FIRST_PORT + slot.unwrap_or(0), |error| exit(&error))
+    let (java, socket) = spawn(&graph, &folder, &folder.0.join(JOB), FIRST_PORT + slot.unwrap_or(0))?;
+    connect(&graph, java, socket, |error| exit(&error))
 }
 
 #[expect(clippy::exit, reason = "every task of the slot has lost its component")]
@@ -106,27 +117,39 @@ fn exit(error: &StormError) -> ! {
     std::process::exit(1)
 }
 
-fn start(
-    graph: &Graph,
-    folder: &Folder,
-    job: &Path,
-    port: u32,
-    on_crash: impl FnOnce(StormError) + Send + 'static,
-) -> Result<TopologyBuilder, StormError> {
+/// Starts a JVM for one topology.
+fn spawn(graph: &Graph, folder: &Folder, job: &Path, port: u32) -> Result<(Arc<Java>, UnixStream), StormError> {
     let settings = &graph.jvm;
     let port = port.to_string();
     let heap = settings.heap_mib.to_string();
     let variables = [("%HEAP-MEM%", &heap), ("%ID%", &port), ("%WORKER-PORT%", &port), ("%WORKER-ID%", &port)];
     let expand = |option: &String| variables.iter().fold(option.clone(), |it, (name, value)| it.replace(name, value));
 
-    let mut java = folder.java(&settings.class_path)?;
+    // Storm's usual JVM options write their logs here.
+    let artifacts = folder.0.join("artifacts");
+    fs::create_dir_all(&artifacts)?;
+
+    let mut java = folder.java(&[folder.0.join(CONF)], &settings.class_path)?;
+    java.args([format!("-Dworker.port={port}"), format!("-Dworker.id={port}"), "-Dlogfile.name=worker.log".to_owned()]);
+    for (name, path) in [("storm.home", &folder.0), ("storm.log.dir", &artifacts), ("workers.artifacts", &artifacts)] {
+        java.arg(format!("-D{name}={}", path.display()));
+    }
+    java.args(settings.properties.iter().map(|(name, value)| format!("-D{name}={value}")));
     java.args([&format!("-Xmx{heap}m"), "-XX:+IgnoreUnrecognizedVMOptions"]).args(settings.options.iter().map(expand));
     java.arg("squall.storm.Host").arg(job).arg(folder.jar()?).arg(&port);
 
     // A slot starts with an empty environment, in which Java would write all text as ASCII.
     let defaults = [("LANG", "C.UTF-8"), ("PATH", "/usr/local/bin:/usr/bin:/bin")];
     java.envs(defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none())).envs(&settings.environment);
+    Java::spawn(java)
+}
 
-    let timeout = Duration::from_secs(settings.timeout_seconds.max(MIN_TIMEOUT_SECONDS).into());
-    Ok(topology::build(graph, Some(&Jvm::start(java, timeout, on_crash)?)))
+fn connect(
+    graph: &Graph,
+    java: Arc<Java>,
+    socket: UnixStream,
+    on_crash: impl FnOnce(StormError) + Send + 'static,
+) -> Result<TopologyBuilder, StormError> {
+    let timeout = Duration::from_secs(graph.jvm.timeout_seconds.max(MIN_TIMEOUT_SECONDS).into());
+    Ok(topology::build(graph, Some(&Jvm::connect(java, socket, timeout, on_crash)?)))
 }

@@ -3,44 +3,38 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Write as _};
 use std::net::Shutdown;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use squall::metrics::Gauge;
 use squall::{HealthReporter, Severity, TaskId};
-use squall_subprocess::Process;
 
-use crate::error::{REPORTED, StormError};
+use crate::error::{Crash, OBJECT_LOST, REPORTED, StormError};
+use crate::java::Java;
 use crate::wire::{ChannelId, Frame, Malformed, WINDOW, kind};
 
 /// The shortest heartbeat timeout while the JVM starts.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The JVM gives its shutdown hooks 3 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+/// A task that has not started after this many heartbeats waits for the topology's activation.
+const IDLE_HEARTBEATS: u32 = 3;
 
-/// Starts Java with a socket as its standard input. Its output becomes that of this process.
-pub(crate) fn spawn(mut java: Command) -> Result<(Process, UnixStream), StormError> {
-    let (socket, other_end) = UnixStream::pair()?;
-    java.stdin(OwnedFd::from(other_end));
-
-    let program = java.get_program().to_owned();
-    let log = |line: &str| drop(io::stderr().write_all(format!("{line}\n").as_bytes()));
-    let process = Process::spawn(java, Some(Stdio::inherit()), log);
-    Ok((process.map_err(|error| StormError::NoJdk(format!("cannot run {}: {error}", program.display())))?, socket))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A running JVM. Dropping it ends the process.
+/// A topology in a running JVM. Dropping it ends the topology, and the JVM unless a main class uses that too.
 pub(crate) struct Jvm {
     socket: Mutex<UnixStream>,
     next_channel: AtomicU32,
+    has_spout: AtomicBool,
+    is_activated: AtomicBool,
     shared: Arc<Shared>,
     reader: Option<JoinHandle<()>>,
 }
@@ -53,22 +47,30 @@ struct Shared {
     /// Set once the JVM has loaded the topology, or has ended.
     started: OnceLock<()>,
     has_ended: AtomicBool,
+    /// The body of the `END` frame.
+    last_words: OnceLock<Vec<u8>>,
 }
 
 struct Endpoint {
     frames: SyncSender<Vec<u8>>,
+    /// The number of data frames that have arrived.
+    arrived: Arc<AtomicUsize>,
     waker: Waker,
     health: HealthReporter,
+    lag: Option<Gauge>,
+    /// The heartbeats since the task was announced, until it starts.
+    idle_heartbeats: Option<u32>,
 }
 
 impl Jvm {
-    /// Starts the JVM. `on_crash` is called if it ends by itself, or is silent for `timeout`.
-    pub fn start(
-        java: Command,
+    /// Serves the topology at the other end of `socket`. `on_crash` is called if `java` ends by itself, or is silent for
+    /// `timeout`.
+    pub fn connect(
+        java: Arc<Java>,
+        socket: UnixStream,
         timeout: Duration,
         on_crash: impl FnOnce(StormError) + Send + 'static,
     ) -> Result<Arc<Self>, StormError> {
-        let (mut process, socket) = spawn(java)?;
         let input = socket.try_clone()?;
         let shared = Arc::new(Shared::default());
 
@@ -76,16 +78,9 @@ impl Jvm {
         let read = move || {
             let Err(error) = state.read(&input, timeout);
             let _ = input.shutdown(Shutdown::Both);
-            let ending = process.finish();
 
             if !state.has_ended.swap(true, Ordering::SeqCst) {
-                on_crash(StormError::Jvm(match error.kind() {
-                    io::ErrorKind::WouldBlock => {
-                        format!("sent no heartbeat for {} s, and was killed", timeout.as_secs())
-                    }
-                    io::ErrorKind::Other => "sent an invalid message, and was killed".to_owned(),
-                    _ => format!("ended with {ending}"),
-                }));
+                on_crash(state.explain(&error, &java, timeout));
             }
 
             let _ = state.started.set(());
@@ -96,7 +91,14 @@ impl Jvm {
         };
 
         let reader = std::thread::Builder::new().name("squall-jvm".to_owned()).spawn(read)?;
-        Ok(Arc::new(Self { socket: socket.into(), next_channel: 1.into(), shared, reader: Some(reader) }))
+        Ok(Arc::new(Self {
+            socket: socket.into(),
+            next_channel: 1.into(),
+            has_spout: false.into(),
+            is_activated: false.into(),
+            shared,
+            reader: Some(reader),
+        }))
     }
 
     /// Blocks until the JVM has loaded the topology, or has ended.
@@ -104,14 +106,39 @@ impl Jvm {
         self.shared.started.wait();
     }
 
+    /// Makes the bolts wait for a spout's [`activate`](Self::activate). Only spouts learn of the topology's activation.
+    pub fn expect_activation(&self) {
+        self.has_spout.store(true, Ordering::SeqCst);
+    }
+
+    /// Wakes the bolts that wait for the first activation.
+    pub fn activate(&self) {
+        if self.is_activated.swap(true, Ordering::SeqCst) {
+            return;
+        }
+
+        for endpoint in lock(&self.shared.endpoints).values() {
+            endpoint.waker.wake_by_ref();
+        }
+    }
+
+    /// Returns `true` if the topology is known to have been inactive since the JVM started.
+    pub fn awaits_activation(&self) -> bool {
+        self.has_spout.load(Ordering::SeqCst) && !self.is_activated.load(Ordering::SeqCst)
+    }
+
     /// Announces an instance of a task. `waker` is woken when it has output.
-    pub fn open(self: &Arc<Self>, task: TaskId, waker: Waker, health: HealthReporter) -> Channel {
+    pub fn open(self: &Arc<Self>, task: TaskId, waker: Waker, health: HealthReporter, lag: Option<Gauge>) -> Channel {
         let id = ChannelId(self.next_channel.fetch_add(1, Ordering::Relaxed));
         let (sender, frames) = mpsc::sync_channel(WINDOW);
         health.begin_opening();
-        lock(&self.shared.endpoints).insert(id, Endpoint { frames: sender, waker, health });
+        let arrived = Arc::new(AtomicUsize::new(0));
+        let endpoint =
+            Endpoint { frames: sender, arrived: Arc::clone(&arrived), waker, health, lag, idle_heartbeats: Some(0) };
+        lock(&self.shared.endpoints).insert(id, endpoint);
 
-        let channel = Channel { jvm: Arc::clone(self), id, frames: Some(frames), received: 0 };
+        let channel =
+            Channel { jvm: Arc::clone(self), id, frames: Some(frames), arrived, received: 0, has_started: false };
         channel.send(kind::OPEN, &task.get().to_be_bytes());
         channel
     }
@@ -121,6 +148,14 @@ impl Drop for Jvm {
     fn drop(&mut self) {
         self.shared.has_ended.store(true, Ordering::SeqCst);
         lock(&self.shared.endpoints).clear();
+
+        // The JVM runs the worker hooks, and then closes its end.
+        let _ = lock(&self.socket).shutdown(Shutdown::Write);
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while self.reader.as_ref().is_some_and(|it| !it.is_finished()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+
         let _ = lock(&self.socket).shutdown(Shutdown::Both);
         let _ = self.reader.take().map(JoinHandle::join);
     }
@@ -134,23 +169,67 @@ impl Shared {
 
         loop {
             let frame = Frame::read(&mut input)?;
-            if frame.kind == kind::READY {
-                socket.set_read_timeout(Some(timeout))?;
-                let _ = self.started.set(());
+            match frame.kind {
+                kind::READY => {
+                    socket.set_read_timeout(Some(timeout))?;
+                    let _ = self.started.set(());
+                }
+                kind::HEARTBEAT => self.count_heartbeat(),
+                kind::END => _ = self.last_words.set(frame.body),
+                _ => self.dispatch(frame).map_err(io::Error::other)?,
             }
-            self.dispatch(frame).map_err(io::Error::other)?;
         }
+    }
+
+    /// Keeps a deployment from waiting for the tasks of an inactive topology.
+    fn count_heartbeat(&self) {
+        if self.started.get().is_none() {
+            return;
+        }
+
+        for endpoint in lock(&self.endpoints).values_mut() {
+            let Some(heartbeats) = &mut endpoint.idle_heartbeats else { continue };
+            *heartbeats = heartbeats.saturating_add(1);
+            if *heartbeats == IDLE_HEARTBEATS {
+                endpoint.health.end_opening();
+            }
+        }
+    }
+
+    /// Ends the JVM after its socket has failed with `error`, and returns the cause.
+    fn explain(&self, error: &io::Error, java: &Java, timeout: Duration) -> StormError {
+        let status = java.finish();
+        let (letter, words) = self.last_words.get().and_then(|it| it.split_first()).unwrap_or((&0, &[]));
+        let crash = match letter {
+            b'c' => Crash::MissingClass,
+            b'h' => Crash::FullHeap,
+            b'm' => Crash::MainExit,
+            _ => Crash::Failure,
+        };
+
+        let how = match error.kind() {
+            _ if !words.is_empty() => format!("ended with {status}: {}", String::from_utf8_lossy(words)),
+            io::ErrorKind::WouldBlock => format!("sent no heartbeat for {} s, and was killed", timeout.as_secs()),
+            io::ErrorKind::Other => "sent an invalid message, and was killed".to_owned(),
+            _ if self.started.get().is_none() => format!("did not start, and ended with {}", java.explain_start()),
+            _ => format!("ended with {status}"),
+        };
+        StormError::Jvm { crash, how }
     }
 
     fn dispatch(&self, frame: Frame) -> Result<(), Malformed> {
         let mut endpoints = lock(&self.endpoints);
-        // Heartbeats have no channel.
-        let Some(Endpoint { frames, waker, health }) = endpoints.get(&frame.channel) else { return Ok(()) };
+        let Some(Endpoint { frames, arrived, waker, health, lag, .. }) = endpoints.get(&frame.channel) else {
+            return Ok(());
+        };
 
         match frame.kind {
             kind::DATA => match frames.try_send(frame.body) {
                 Err(TrySendError::Full(_)) => return Err(Malformed),
-                Ok(()) | Err(TrySendError::Disconnected(_)) => waker.wake_by_ref(),
+                Ok(()) | Err(TrySendError::Disconnected(_)) => {
+                    arrived.fetch_add(1, Ordering::SeqCst);
+                    waker.wake_by_ref();
+                }
             },
             kind::START => health.end_opening(),
             kind::CLOSE => endpoints.remove(&frame.channel).into_iter().for_each(|it| it.waker.wake()),
@@ -159,6 +238,16 @@ impl Shared {
             kind::ERROR => {
                 let cause = String::from_utf8_lossy(&frame.body);
                 health.raise(Severity::Amber, REPORTED, &cause, "see the log for the whole stack trace");
+            }
+            kind::LOST => {
+                let next_step = "register a Kryo serializer for the class, or anchor the tuple so that it is replayed";
+                health.raise(Severity::Red, OBJECT_LOST, &String::from_utf8_lossy(&frame.body), next_step);
+            }
+            kind::LAG => {
+                let unread = String::from_utf8_lossy(&frame.body).parse().map_err(|_| Malformed)?;
+                if let Some(lag) = lag {
+                    lag.set(unread);
+                }
             }
             _ => return Err(Malformed),
         }
@@ -172,10 +261,29 @@ pub(crate) struct Channel {
     id: ChannelId,
     /// `None` once the task is closing.
     frames: Option<Receiver<Vec<u8>>>,
+    arrived: Arc<AtomicUsize>,
     received: usize,
+    has_started: bool,
 }
 
 impl Channel {
+    /// Lets the JVM open the component, unless that is done.
+    pub fn start(&mut self) {
+        if std::mem::replace(&mut self.has_started, true) {
+            return;
+        }
+
+        if let Some(endpoint) = lock(&self.jvm.shared.endpoints).get_mut(&self.id) {
+            endpoint.idle_heartbeats = None;
+            endpoint.health.begin_opening();
+        }
+        self.send(kind::START, &[]);
+    }
+
+    pub fn has_started(&self) -> bool {
+        self.has_started
+    }
+
     pub fn send(&self, kind: u8, body: &[u8]) {
         let frame = Frame::encode(self.id, kind, body);
         // If the JVM has ended, the reading thread reports that.
@@ -192,6 +300,11 @@ impl Channel {
             self.send(kind::CREDIT, &[]);
         }
         Some(body)
+    }
+
+    /// Returns `true` if a data frame waits for [`receive`](Self::receive).
+    pub fn has_output(&self) -> bool {
+        self.frames.is_some() && self.arrived.load(Ordering::SeqCst) > self.received
     }
 
     /// Ends the JVM as if it had crashed. After an invalid message, no task's output can be trusted.

@@ -9,6 +9,7 @@ mod error;
 mod folder;
 mod graph;
 mod jar;
+mod java;
 mod job;
 mod jvm;
 mod layout;
@@ -18,7 +19,7 @@ mod spout;
 mod topology;
 mod wire;
 
-pub use error::StormError;
+pub use error::{Crash, StormError};
 pub use jar::Jar;
 pub use job::{Job, rebuild};
 pub use main_class::{MainClass, Progress, Request, Summary};

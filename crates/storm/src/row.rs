@@ -1,6 +1,6 @@
 //! Converts between Java's tuples and rows.
 //!
-//! A value starts with a tag. `s` (`String`), `y` (`byte[]`) and `o` (a serialized object) have a length (u32) and bytes.
+//! A value starts with a tag. `s` (`String`), `y` (`byte[]`) and `o` (an object; see `Codec.java`) have a length (u32) and bytes.
 //! The others have eight bytes: `n` (null), `z` (`Boolean`), `l`, `i`, `h` and `b` (`Long` to `Byte`), and `d` and `f`
 //! (`Double` and `Float`).
 //!

@@ -1,9 +1,10 @@
 //! The spout that stands for a Java spout. The JVM emits about one batch ahead, so no call here waits for it.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use squall::{Declarer, FailureKind, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle};
 
@@ -14,10 +15,14 @@ use crate::wire::{Malformed, Reader, kind, record};
 
 /// Acks are sent at the next call of `next`, or once they have this size.
 const COMMAND_BYTES: usize = 8 << 10;
+/// A tuple that was lost with another slot fails after this long. The slots of a stopping topology end at slightly
+/// different times, and a spout without retries would commit past the tuples of those that end first.
+const LOSS_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) struct JavaSpout {
     jvm: Option<Arc<Jvm>>,
     layout: Arc<Layout>,
+    has_lag: bool,
     channel: Option<Channel>,
     waker: Option<SpoutWaker>,
     carriers: Vec<StreamHandle>,
@@ -30,13 +35,16 @@ pub(crate) struct JavaSpout {
     is_draining: bool,
     /// The number of `DONE` records that the JVM has not echoed yet.
     unanswered: u32,
+    /// The failed messages of which the Java spout has not been told, and the times at which they are due.
+    withheld: VecDeque<(Instant, u64)>,
 }
 
 impl JavaSpout {
-    pub fn new(jvm: Option<Arc<Jvm>>, layout: Arc<Layout>) -> Self {
+    pub fn new(jvm: Option<Arc<Jvm>>, layout: Arc<Layout>, has_lag: bool) -> Self {
         Self {
             jvm,
             layout,
+            has_lag,
             channel: None,
             waker: None,
             carriers: Vec::new(),
@@ -47,6 +55,7 @@ impl JavaSpout {
             is_active: false,
             is_draining: false,
             unanswered: 0,
+            withheld: VecDeque::new(),
         }
     }
 
@@ -73,10 +82,30 @@ impl JavaSpout {
         }
     }
 
+    /// Queues the withheld failures that are due. Returns the time until the next one.
+    fn release_failures(&mut self) -> Option<Duration> {
+        if self.withheld.is_empty() || !self.is_active {
+            return None;
+        }
+
+        let now = Instant::now();
+        while let Some(&(due, id)) = self.withheld.front() {
+            if due > now {
+                return Some(due - now);
+            }
+            self.withheld.pop_front();
+            self.queue(record::FAIL, id);
+        }
+        None
+    }
+
     fn apply(&mut self, mut records: Reader<'_>, out: &mut SpoutCollector<'_, u64>) -> Result<(), Malformed> {
         while let Some(tag) = records.tag() {
             match tag {
-                record::DONE => self.unanswered = self.unanswered.checked_sub(1).ok_or(Malformed)?,
+                record::DONE => {
+                    records.u64()?;
+                    self.unanswered = self.unanswered.checked_sub(1).ok_or(Malformed)?;
+                }
                 record::EMIT => {
                     self.row.decode(&mut records, &self.layout)?;
                     self.received += 1;
@@ -105,9 +134,9 @@ impl Spout for JavaSpout {
         let jvm = self.jvm.as_ref().ok_or("the topology has no JVM")?;
         self.carriers = self.layout.carriers.iter().map(|it| context.stream(&it.name)).collect::<Result<_, _>>()?;
 
-        let channel = jvm.open(context.task(), Arc::new(context.waker()).into(), context.health());
-        channel.send(kind::START, &[]);
-        self.channel = Some(channel);
+        let lag = self.has_lag.then(|| context.summed_gauge("lag"));
+        jvm.expect_activation();
+        self.channel = Some(jvm.open(context.task(), Arc::new(context.waker()).into(), context.health(), lag));
         self.waker = Some(context.waker());
         Ok(())
     }
@@ -123,12 +152,13 @@ impl Spout for JavaSpout {
             self.demand = self.received + room;
             self.queue(record::DEMAND, self.demand);
         }
+        let next_failure = self.release_failures();
         self.send();
 
         Ok(match frame {
             Some(_) => Next::More,
             None if self.is_draining && self.unanswered == 0 => Next::Done,
-            None => Next::Wait,
+            None => next_failure.map_or(Next::Wait, Next::WaitFor),
         })
     }
 
@@ -136,27 +166,50 @@ impl Spout for JavaSpout {
         self.settle(record::ACK, id);
     }
 
-    fn fail(&mut self, id: u64, _: FailureKind) {
-        self.settle(record::FAIL, id);
+    fn fail(&mut self, id: u64, kind: FailureKind) {
+        // A draining spout will not replay the message, but its next instance can.
+        if kind != FailureKind::Lost && !self.is_draining {
+            return self.settle(record::FAIL, id);
+        }
+
+        if let Some(waker) = self.waker.as_ref().filter(|_| self.withheld.is_empty()) {
+            waker.wake();
+        }
+        self.withheld.push_back((Instant::now() + LOSS_DELAY, id));
     }
 
+    /// As in Storm, the first activation opens the Java spout.
     fn activate(&mut self) {
+        if let (Some(jvm), Some(channel)) = (&self.jvm, &mut self.channel) {
+            channel.start();
+            jvm.activate();
+        }
+
         self.is_active = true;
         self.is_draining = false;
+        if let Some(waker) = self.waker.as_ref().filter(|_| !self.withheld.is_empty()) {
+            waker.wake();
+        }
+
         self.queue(record::ACTIVATE, 1);
         self.send();
     }
 
     fn deactivate(&mut self) {
         self.is_active = false;
+        if !self.channel.as_ref().is_some_and(Channel::has_started) {
+            return;
+        }
+
         self.unanswered += 1;
         self.queue(record::ACTIVATE, 0);
         self.queue(record::DONE, 0);
         self.send();
     }
 
+    /// As in Storm, an inactive spout can still emit from `ack`, `fail` or another thread.
     fn is_pausing(&self) -> bool {
-        self.unanswered > 0
+        self.unanswered > 0 || self.channel.as_ref().is_some_and(Channel::has_output)
     }
 
     fn drain(&mut self) -> bool {

@@ -39,7 +39,8 @@ pub(crate) fn build(graph: &Graph, jvm: Option<&Arc<Jvm>>) -> TopologyBuilder {
         let name = layout.name.clone();
         let jvm = jvm.cloned();
         if component.is_spout {
-            let spout = topology.spout(&name, move || JavaSpout::new(jvm.clone(), Arc::clone(&layout)));
+            let has_lag = component.has_lag;
+            let spout = topology.spout(&name, move || JavaSpout::new(jvm.clone(), Arc::clone(&layout), has_lag));
             let spout = spout.parallelism(component.executors).tasks(component.tasks);
             spout.resources(component.cpu_percent, memory_mib).tag(JAVA_TAG);
             continue;

@@ -17,22 +17,30 @@ pub(crate) mod kind {
     pub const CLOSE: u8 = b'C';
     /// Lets a task send half a [window](super::WINDOW) of further data frames.
     pub const CREDIT: u8 = b'W';
+    /// Comes from the JVM each second.
+    pub const HEARTBEAT: u8 = b'H';
     /// The JVM has loaded the topology.
     pub const READY: u8 = b'R';
     /// The text of an error that the component has reported.
     pub const ERROR: u8 = b'E';
     /// The description of a call that does not return. It is empty once the call has returned.
     pub const STUCK: u8 = b'S';
+    /// The description of an untracked tuple that has arrived without one of its objects.
+    pub const LOST: u8 = b'L';
+    /// A spout's unread records, in decimal digits.
+    pub const LAG: u8 = b'K';
+    /// The JVM is about to end. A letter for the [reason](crate::Crash) precedes the description.
+    pub const END: u8 = b'X';
 }
 
-/// The kinds of records. All have a number (u64), except `EMIT` and the JVM's `DONE`.
+/// The kinds of records. All have a number (u64), except `EMIT`.
 pub(crate) mod record {
     pub const EMIT: u8 = b'e';
     pub const ACK: u8 = b'a';
     pub const FAIL: u8 = b'f';
     /// Restarts a tuple's timeout.
     pub const EXTEND: u8 = b'x';
-    /// Follows the output of a bolt's batch. A spout echoes it after its output so far.
+    /// Follows the output of a bolt's batch, with its nanoseconds in `execute`. A spout echoes it after its output so far.
     pub const DONE: u8 = b'd';
     /// The total number of tuples that a spout may emit.
     pub const DEMAND: u8 = b'n';

@@ -26,7 +26,7 @@ pub struct Process {
     last_line: Receiver<String>,
     /// Set once the child is reaped. Its ID may then belong to another process.
     ending: Option<String>,
-    has_succeeded: bool,
+    status: Option<ExitStatus>,
 }
 
 impl Process {
@@ -54,7 +54,7 @@ impl Process {
         // Without a shell, the child still ends when it next reads its input.
         let guard = guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
         let (send_line, last_line) = mpsc::sync_channel(1);
-        let process = Self { child, guard, last_line, ending: None, has_succeeded: false };
+        let process = Self { child, guard, last_line, ending: None, status: None };
         let forward = move || drop(send_line.send(log_lines(output, &log)));
         std::thread::Builder::new().name("squall-child".to_owned()).spawn(forward)?;
         Ok(process)
@@ -75,7 +75,7 @@ impl Process {
             let _ = guard.wait();
         }
         let status = self.child.wait();
-        self.has_succeeded = status.as_ref().is_ok_and(ExitStatus::success);
+        self.status = status.as_ref().ok().copied();
         let mut ending = status.map_or_else(|error| error.to_string(), |status| status.to_string());
         if let Some(line) = self.last_line.recv_timeout(GRACE).ok().filter(|line| !line.is_empty()) {
             ending += &format!("; its last output was: {line}");
@@ -83,9 +83,14 @@ impl Process {
         self.ending.insert(ending).clone()
     }
 
+    /// Returns the exit status that [`finish`](Self::finish) has found.
+    pub fn status(&self) -> Option<ExitStatus> {
+        self.status
+    }
+
     /// Returns `true` if [`finish`](Self::finish) has found that the child exited with the code 0.
     pub fn has_succeeded(&self) -> bool {
-        self.has_succeeded
+        self.status.is_some_and(|status| status.success())
     }
 
     /// Kills the child's process group at once.

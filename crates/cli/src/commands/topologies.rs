@@ -86,9 +86,9 @@ pub struct RebalanceArgs {
     /// Set the maximum number of slots
     #[arg(short = 'n', long, value_name = "N")]
     pub max_slots: Option<u32>,
-    /// Storm's pause before a rebalance, which is accepted and not needed
+    /// For a Storm jar: pause the spouts for this long first [default: the message timeout]
     #[arg(short = 'w', value_name = "SECONDS", hide = true)]
-    _pause: Option<u32>,
+    pub pause: Option<u32>,
     /// If more tasks are needed, stop the current version before starting the new one, which discards keyed state
     /// unless there are checkpoints
     #[arg(long, requires = "parallelism")]
@@ -137,6 +137,13 @@ fn count(text: &str) -> Result<(String, u32), &'static str> {
 }
 
 impl RebalanceArgs {
+    /// Sends the request.
+    pub async fn send(&self, session: &mut Session) -> Result<v1::RebalanceResponse, CliError> {
+        let request = &self.request(Client::mutation()?);
+        let call = |link| async move { TopologiesClient::new(link).rebalance(request.clone()).await };
+        session.client.change(call).await
+    }
+
     /// Builds the request.
     pub fn request(&self, mutation: Option<v1::Mutation>) -> v1::RebalanceRequest {
         let parallelism: HashMap<_, _> = self.parallelism.iter().cloned().collect();
@@ -401,12 +408,11 @@ fn standby_label(name: &str) -> String {
 
 /// Runs `squall rebalance`.
 pub async fn rebalance(args: &WithWait<RebalanceArgs>, session: &mut Session) -> Result<ExitCode, CliError> {
-    let (request, name) = (args.what.request(Client::mutation()?), &args.what.name);
-    let call = |link| {
-        let request = request.clone();
-        async move { TopologiesClient::new(link).rebalance(request).await }
+    let name = &args.what.name;
+    let answer = match super::jar::rebalance::Paused::begin(&args.what, session).await? {
+        Some(paused) => paused.rebalance(&args.what, &args.wait, session).await?,
+        None => args.what.send(session).await?,
     };
-    let answer = session.client.change(call).await?;
     wait::settled(session, &args.wait, name, answer.version).await?;
     wait::working(session, &args.wait, name, answer.version).await?;
     session.show(&Rebalanced { name: name.clone(), waited: args.wait.wait, answer })

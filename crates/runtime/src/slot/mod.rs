@@ -25,6 +25,7 @@ use squall_engine::moves::locals;
 use squall_engine::plan::{Plan, local_edges};
 use squall_types::cluster::{AssignmentVersion, Placement, Revision, SlotId, Step};
 use squall_types::topology::Checked;
+use squall_types::topology::settings::STORM_JAR;
 use squall_types::{ComponentId, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -43,6 +44,9 @@ use peers::{Common, Peers};
 use pool::LanePool;
 use registry::Registry;
 
+/// The time that Storm gives a worker to shut down. A slot of a Storm jar gets at least as long.
+const STORM_SHUTDOWN: Duration = Duration::from_secs(3);
+
 /// A running topology.
 pub struct Slot {
     pool: LanePool,
@@ -58,7 +62,8 @@ pub enum Applied {
     Older,
     /// The placement was ignored, because the slot is standalone.
     Standalone,
-    /// The placement moves executors away without a migration, so the slot must restart with those that it keeps.
+    /// The placement moves executors away without a migration, or ends a migration that took some from a Storm jar. The
+    /// slot must restart with those that it keeps.
     Restart,
 }
 
@@ -504,8 +509,12 @@ impl Slot {
     /// Stops the spouts, waits up to `deadline` for in-flight tuples, and cleans up the components.
     ///
     /// Cleanup may take the rest of the deadline or the setting `squall.cleanup_timeout` (30 s), whichever is longer.
-    /// A zero deadline allows half a second. Components that overrun are logged and listed in `hung`.
+    /// A zero deadline allows half a second, or three seconds for a Storm jar. Components that overrun are logged and
+    /// listed in `hung`.
     pub async fn drain(self, deadline: Duration) -> DeliveryStats {
+        let has_stale_jvm = self.peers.as_ref().is_some_and(Peers::has_stale_jvm);
+        let deadline = if has_stale_jvm { deadline.max(STORM_SHUTDOWN) } else { deadline };
+
         let began = Instant::now();
         self.pool.control.set_phase(Phase::Draining);
         let finished = match &self.pool.control.participant {
@@ -517,7 +526,9 @@ impl Slot {
             peers.parted().await;
         }
         let cleanup = self.pool.control.health.deadline(Stage::Cleanup).max(deadline.saturating_sub(began.elapsed()));
-        self.stop(finished, if deadline.is_zero() { Duration::ZERO } else { cleanup }).await
+        let (topology, ..) = self.pool.registry.parts();
+        let shortest = if STORM_JAR.is_set(&topology.topology().config) { STORM_SHUTDOWN } else { Duration::ZERO };
+        self.stop(finished, if deadline.is_zero() { shortest } else { cleanup }).await
     }
 
     /// Stops the topology without draining it. Components that are cleaning up get three seconds to release what they

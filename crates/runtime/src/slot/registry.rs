@@ -7,14 +7,17 @@ use std::time::Duration;
 use squall_component::clock::Clock;
 use squall_component::inbox::{Inbox, Message, Rest};
 use squall_component::metrics::{
-    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, NodeMetricsExt as _, Snapshot,
-    TaskLoad, TaskMetrics, TaskSnapshot, UserMetrics, UserMetricsExt as _,
+    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, Latency, NodeMetrics, NodeMetricsExt as _,
+    Snapshot, TaskLoad, TaskMetrics, TaskSnapshot, UserMetrics, UserMetricsExt as _,
 };
 use squall_component::program::{Program, ProgramExt as _};
 use squall_types::topology::{Checked, Execution, Input, Kind};
 use squall_types::{ComponentId, Mark, TaskId};
 
 use super::lanes::LocalLane;
+
+/// The histogram in which a bolt that runs in another process records its time per row.
+const EXECUTE_METRIC: &str = "squall.execute_ns";
 
 /// An inbox of any message type.
 pub trait AnyInbox: Send + Sync {
@@ -336,7 +339,19 @@ impl Registry {
                 });
             }
         }
+        components.iter_mut().for_each(adopt_execute_latency);
         Snapshot { at_ns: now_ns, components }
+    }
+}
+
+/// Replaces the execute latency with the one that the bolt has measured, if any. Its lane times only the hand-over.
+fn adopt_execute_latency(component: &mut ComponentSnapshot) {
+    let Some(spread) = component.user.spreads.remove(EXECUTE_METRIC) else { return };
+    component.user.histograms.remove(EXECUTE_METRIC);
+
+    component.total.execute = Latency::default();
+    for (ns, rows) in spread.values() {
+        component.total.execute.record(ns, rows);
     }
 }
 

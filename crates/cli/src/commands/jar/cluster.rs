@@ -56,6 +56,7 @@ pub async fn serve(
 async fn submit(job: &Job, jar: &Jar, args: &JarArgs, session: &mut Session) -> Result<(), CliError> {
     let program = job.outline().build().map_err(PipelineError::Topology)?;
     views::warn(&job.warnings);
+    views::warn(&jar.warnings);
 
     // Earlier masters would let a rebalance add tasks.
     require_level(session, Supported::REGISTRY.get(), "Storm jars").await?;

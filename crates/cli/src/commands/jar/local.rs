@@ -1,12 +1,12 @@
-//! Runs a main class's topologies in this process, each with its own JVM.
+//! Runs a main class's topologies in this process. Their tasks run in the JVM of the main class.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::mpsc::{self, SyncSender};
+use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use squall::{Outcome, RunError, Runner, Stopper};
-use squall_storm::{Jar, Job, MainClass, Progress, Request, StormError, Summary};
+use squall_storm::{Crash, Jar, Job, MainClass, Progress, Request, StormError, Summary};
 use tokio::task::JoinHandle;
 
 use super::args::JarArgs;
@@ -21,21 +21,31 @@ use crate::shutdown::Stop;
 const DRAIN: Duration = Duration::from_secs(3);
 
 struct Run {
+    job: Box<Job>,
     tasks: u32,
     executors: u32,
     started: Instant,
     stopper: Stopper,
     outcome: JoinHandle<Result<Outcome, RunError>>,
+    /// Gets the cause if the JVM ends, before `outcome` is finished.
+    crash: Receiver<StormError>,
 }
 
-/// The running topologies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MainState {
+    Running,
+    Ended,
+    Failed,
+}
+
+/// The main class and its running topologies.
 struct Local<'a> {
     jar: &'a Jar,
+    main: MainClass,
+    state: MainState,
     run_for: Option<Duration>,
     runs: BTreeMap<String, Run>,
     has_submitted: bool,
-    /// Takes the first crash of a JVM.
-    crashes: SyncSender<StormError>,
 }
 
 /// Answers requests until a signal arrives, a topology ends by itself, or nothing runs any more.
@@ -49,53 +59,59 @@ pub async fn serve(
     // The only errors are each task's report of a crash, which the result describes once.
     print_logs(output, |event| *event.level() == tracing::Level::WARN);
 
-    let (crashes, crashed) = mpsc::sync_channel(1);
-    let mut local = Local { jar, run_for: args.run_for, runs: BTreeMap::new(), has_submitted: false, crashes };
-    let mut main = Some(main);
-    let mut result = Ok(ExitCode::SUCCESS);
-
-    while result.is_ok() && (main.is_some() || !local.runs.is_empty()) {
-        match local.answer(&mut main).await {
-            // As on a cluster, a topology outlives a main class that fails.
-            Err(error) if !local.runs.is_empty() => {
-                main = None;
-                result = Ok(report(&error, Some(output)));
-            }
-            answered => result = answered.and(result),
-        }
-        if let Ok(crash) = crashed.try_recv() {
-            result = Err(crash.into());
-        }
-
-        let is_stopped = tokio::time::timeout(MainClass::POLL_INTERVAL, stop.requested()).await.is_ok();
-        if is_stopped || local.runs.values().any(|run| run.outcome.is_finished()) {
-            break;
-        }
-    }
+    let state = MainState::Running;
+    let mut local = Local { jar, main, state, run_for: args.run_for, runs: BTreeMap::new(), has_submitted: false };
+    let mut result = local.run(stop, output).await;
 
     local.runs.values().for_each(|run| run.stopper.stop());
-    for (name, run) in local.runs {
+    for (name, run) in std::mem::take(&mut local.runs) {
         let ended = run.end(&name).await;
         result = result.and_then(|code| ended.map(|()| code));
     }
-    crashed.try_recv().map_or(result, |crash| Err(crash.into()))
+    result
 }
 
 impl Local<'_> {
-    /// Answers the request that the main class may have. Clears `main` once it has ended.
-    async fn answer(&mut self, main: &mut Option<MainClass>) -> Result<(), CliError> {
-        let Some(class) = main else { return Ok(()) };
+    async fn run(&mut self, stop: &mut Stop, output: Output) -> Result<ExitCode, CliError> {
+        let mut code = ExitCode::SUCCESS;
+        while self.state == MainState::Running || !self.runs.is_empty() {
+            // A crash comes first, because it also looks like a failure of the main class.
+            let answered = self.answer().await;
+            let has_finished = self.check_runs().await?;
 
-        match class.poll()? {
+            match answered {
+                Ok(()) => {}
+                Err(error) if self.runs.is_empty() => return Err(error),
+                // As on a cluster, a topology outlives a main class that fails.
+                Err(error) => {
+                    self.state = MainState::Failed;
+                    code = report(&error, Some(output));
+                }
+            }
+
+            if has_finished || tokio::time::timeout(MainClass::POLL_INTERVAL, stop.requested()).await.is_ok() {
+                break;
+            }
+        }
+        Ok(code)
+    }
+
+    /// Answers the request that the main class may have.
+    async fn answer(&mut self) -> Result<(), CliError> {
+        if self.state == MainState::Failed {
+            return Ok(());
+        }
+
+        match self.main.poll()? {
             Progress::Running => return Ok(()),
             Progress::Ended if !self.has_submitted => {
                 return Err(StormError::Main("it submitted no topology".to_owned()).into());
             }
             Progress::Ended => {
-                *main = None;
+                self.state = MainState::Ended;
                 return Ok(());
             }
-            Progress::Asking(Request::Submit(job)) => self.start(&job)?,
+            Progress::Asking(Request::Submit(job)) => self.submit(job)?,
             Progress::Asking(Request::Kill { name, .. }) => {
                 if let Some(run) = self.runs.remove(&name) {
                     run.stopper.stop();
@@ -108,14 +124,39 @@ impl Local<'_> {
             }
         }
 
-        Ok(class.answer(&Vec::from_iter(self.runs.iter().map(|(name, run)| run.summary(name))))?)
+        Ok(self.main.answer(&Vec::from_iter(self.runs.iter().map(|(name, run)| run.summary(name))))?)
     }
 
-    fn start(&mut self, job: &Job) -> Result<(), CliError> {
+    /// Returns `true` if a topology has ended by itself. Fails if a JVM has crashed.
+    async fn check_runs(&mut self) -> Result<bool, CliError> {
+        let mut has_finished = false;
+        let mut orphans = Vec::new();
+        for (name, run) in &self.runs {
+            let is_finished = run.outcome.is_finished();
+            match run.crash.try_recv() {
+                Ok(StormError::Jvm { crash: Crash::MainExit, .. }) => orphans.push(name.clone()),
+                Ok(crash) => return Err(crash.into()),
+                Err(_) => has_finished |= is_finished,
+            }
+        }
+
+        for name in orphans {
+            let Some(run) = self.runs.remove(&name) else { continue };
+            views::warn(&[format!("the main class has called System.exit, so {name} starts again in its own JVM")]);
+
+            run.stopper.stop();
+            // The outcome only says that the JVM has ended.
+            let _ = run.outcome.await;
+            self.runs.insert(name, Run::start(run.job, self.jar, None, self.run_for)?);
+        }
+        Ok(has_finished)
+    }
+
+    fn submit(&mut self, job: Box<Job>) -> Result<(), CliError> {
         let outline = job.outline().build().map_err(PipelineError::Topology)?;
-        let topology = outline.topology().topology();
-        if self.runs.contains_key(&*topology.name) {
-            return Err(StormError::Main(format!("it submitted {} twice", topology.name)).into());
+        let name = outline.topology().topology().name.to_string();
+        if self.runs.contains_key(&name) {
+            return Err(StormError::Main(format!("it submitted {name} twice")).into());
         }
         if job.inactive {
             let feature = "an inactive topology with --local".to_owned();
@@ -123,28 +164,32 @@ impl Local<'_> {
         }
         views::warn(&job.warnings);
 
-        let crashes = self.crashes.clone();
-        let program = job.start(self.jar, move |crash| drop(crashes.try_send(crash)))?.build();
-        let mut runner = Runner::new(program.map_err(PipelineError::Topology)?);
-        runner = runner.options(runtime_options(None)).drain_timeout(DRAIN).without_signals();
-        if let Some(time) = self.run_for {
-            runner = runner.run_for(time);
-        }
-
-        let run = Run {
-            tasks: topology.components.iter().map(|it| it.tasks).sum(),
-            executors: topology.components.iter().map(|it| it.parallelism).sum(),
-            started: Instant::now(),
-            stopper: runner.stopper(),
-            outcome: tokio::task::spawn_blocking(|| runner.run()),
-        };
-        self.runs.insert(topology.name.to_string(), run);
+        self.runs.insert(name, Run::start(job, self.jar, Some(&self.main), self.run_for)?);
         self.has_submitted = true;
         Ok(())
     }
 }
 
 impl Run {
+    fn start(job: Box<Job>, jar: &Jar, main: Option<&MainClass>, run_for: Option<Duration>) -> Result<Self, CliError> {
+        let (crashes, crash) = mpsc::sync_channel(1);
+        let builder = job.start(jar, main, move |cause| drop(crashes.try_send(cause)))?;
+        let program = builder.build().map_err(PipelineError::Topology)?;
+
+        let components = &program.topology().topology().components;
+        let tasks = components.iter().map(|it| it.tasks).sum();
+        let executors = components.iter().map(|it| it.parallelism).sum();
+
+        let mut runner = Runner::new(program).options(runtime_options(None)).drain_timeout(DRAIN).without_signals();
+        if let Some(time) = run_for {
+            runner = runner.run_for(time);
+        }
+
+        let stopper = runner.stopper();
+        let outcome = tokio::task::spawn_blocking(|| runner.run());
+        Ok(Self { job, tasks, executors, started: Instant::now(), stopper, outcome, crash })
+    }
+
     fn summary(&self, name: &str) -> Summary {
         let Self { tasks, executors, started, .. } = *self;
         let uptime_seconds = started.elapsed().as_secs();
@@ -153,13 +198,15 @@ impl Run {
 
     /// Waits for the topology to stop, and prints its totals.
     async fn end(self, name: &str) -> Result<(), CliError> {
-        let outcome = match self.outcome.await {
-            Ok(Err(RunError::Interrupted)) => return Ok(()),
-            Ok(outcome) => outcome.map_err(PipelineError::Run)?,
+        match self.outcome.await {
+            Ok(Err(RunError::Interrupted)) => {}
+            Ok(outcome) => write_stderr(&format!("{name}: {}\n", outcome.map_err(PipelineError::Run)?)),
             Err(error) => return Err(CliError::System { what: "run the topology", source: error.into() }),
-        };
+        }
 
-        write_stderr(&format!("{name}: {outcome}\n"));
-        Ok(())
+        match self.crash.try_recv() {
+            Ok(StormError::Jvm { crash: Crash::MainExit, .. }) | Err(_) => Ok(()),
+            Ok(crash) => Err(crash.into()),
+        }
     }
 }

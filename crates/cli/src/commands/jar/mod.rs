@@ -3,6 +3,7 @@
 mod args;
 mod cluster;
 mod local;
+pub(super) mod rebalance;
 mod update;
 
 use std::process::ExitCode;
@@ -30,7 +31,7 @@ pub fn run(mut args: JarArgs, settings: Settings) -> Result<ExitCode, CliError> 
         // Handling the signals lets the temporary files be deleted.
         let mut stop = Stop::new(false)?;
         let jar = Jar::open(jar.as_ref(), &args.jars)?;
-        let main = MainClass::start(&jar, class, arguments, &args.settings)?;
+        let main = MainClass::start(&jar, class, arguments, &args.settings, args.local)?;
         if args.local {
             return local::serve(main, &jar, &args, &mut stop, settings.output).await;
         }

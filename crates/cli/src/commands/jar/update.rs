@@ -20,9 +20,7 @@ pub async fn replace(
     drain: Duration,
     session: &mut Session,
 ) -> Result<v1::SubmitResponse, CliError> {
-    let request = &v1::DeactivateRequest { mutation: Client::mutation()?, name: name.to_owned() };
-    let call = |link| async move { TopologiesClient::new(link).deactivate(request.clone()).await };
-    session.client.change(call).await?;
+    deactivate(name, session).await?;
     write_stderr(&format!("draining {name}; if this command is interrupted, run `squall activate {name}`\n"));
 
     // Tuples that are still pending fail to their spouts.
@@ -33,11 +31,21 @@ pub async fn replace(
 
     // After a refusal, this resumes the old version.
     if answer.is_err() || !stays_inactive {
-        let request = &v1::ActivateRequest { mutation: Client::mutation()?, name: name.to_owned() };
-        let call = |link| async move { TopologiesClient::new(link).activate(request.clone()).await };
-        session.client.change(call).await?;
+        activate(name, session).await?;
     }
     answer
+}
+
+pub(super) async fn deactivate(name: &str, session: &mut Session) -> Result<(), CliError> {
+    let request = &v1::DeactivateRequest { mutation: Client::mutation()?, name: name.to_owned() };
+    let call = |link| async move { TopologiesClient::new(link).deactivate(request.clone()).await };
+    session.client.change(call).await.map(drop)
+}
+
+pub(super) async fn activate(name: &str, session: &mut Session) -> Result<(), CliError> {
+    let request = &v1::ActivateRequest { mutation: Client::mutation()?, name: name.to_owned() };
+    let call = |link| async move { TopologiesClient::new(link).activate(request.clone()).await };
+    session.client.change(call).await.map(drop)
 }
 
 /// Waits until no tuple is pending and none has been executed since the last poll, which covers untracked tuples.

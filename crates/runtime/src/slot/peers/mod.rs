@@ -21,6 +21,7 @@ use squall_engine::plan::Plan;
 use squall_types::cluster::{
     AssignmentVersion, ClusterId, ExecutorId, Placement, Revision, SlotId, SlotIncarnation, Step, TopologyName,
 };
+use squall_types::topology::settings::STORM_JAR;
 use squall_types::topology::{Checked, Kind};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -197,6 +198,8 @@ impl Peers {
                 }
                 self.coming = coming;
             }
+            // The threads of a Java task can outlive it, and keep taking messages from its source.
+            _ if self.has_stale_jvm() && placement.slots.contains_key(own) => return Err(Applied::Restart),
             (_, coming) => {
                 let arrivals =
                     coming.filter(|(version, _)| self.common.has_carried_out() || self.common.carried_out(*version));
@@ -284,6 +287,11 @@ impl Peers {
     /// Returns `true` if executors are leaving or have left in the current switch.
     pub fn releases_tasks(&self) -> bool {
         !self.left.is_empty()
+    }
+
+    /// Returns `true` if the slot runs a Storm jar and has released tasks. It restarts when the migration ends.
+    pub fn has_stale_jvm(&self) -> bool {
+        self.releases_tasks() && STORM_JAR.is_set(&self.common.topology.topology().config)
     }
 
     /// Returns `true` if the slot runs no executors, apart from those that a migration is preparing.
