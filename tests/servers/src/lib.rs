@@ -25,6 +25,7 @@ mod schema_registry;
 mod storm;
 mod unpack;
 mod uv;
+mod zookeeper;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -46,6 +47,7 @@ pub use s3::S3;
 pub use schema_registry::SchemaRegistry;
 pub use storm::Storm;
 pub use uv::with_uv;
+pub use zookeeper::ZooKeeper;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

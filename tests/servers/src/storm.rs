@@ -36,6 +36,13 @@ impl Storm {
         install("storm-kafka-client", VERSION, "", &kafka)
     }
 
+    /// Returns the folder of the jars for Trident's state in Redis. They include `org.json`.
+    pub fn redis() -> PathBuf {
+        let logging =
+            "<exclusions><exclusion><groupId>org.slf4j</groupId><artifactId>*</artifactId></exclusion></exclusions>";
+        install("storm-redis", VERSION, logging, "")
+    }
+
     /// Returns the jar of Storm's examples.
     pub fn starter() -> PathBuf {
         install("storm-starter", "1.2.2", WITHOUT_DEPENDENCIES, "").join("storm-starter-1.2.2.jar")

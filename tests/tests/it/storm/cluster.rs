@@ -1,6 +1,7 @@
 //! Tests Storm jars on clusters.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -10,35 +11,32 @@ use rustix::process::Signal;
 use squall_test_servers::{Kafka, Storm, wait_for};
 use squall_tests::whole::{SlotProcess, Whole, signal};
 
-use super::support::{Project, await_exit, files_in, jvms_of, quick_workers};
-
-/// Waits until a command prints all of `expected`.
-fn await_output(cluster: &Whole, line: &[&str], expected: &[&str]) {
-    wait_for(&format!("{expected:?} from {line:?}"), || {
-        let output = cluster.squall(line);
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if expected.iter().all(|it| text.contains(it)) { Ok(()) } else { Err(text) }
-    });
-}
+use super::support::{Project, await_exit, await_output, files_in, jvms_of, metrics, quick_workers};
 
 #[test]
 fn the_output_equals_that_of_storms_local_cluster() {
     let project = Project::new();
+    let json = files_in(&Storm::redis()).into_iter().find(|jar| jar.contains("/json-")).unwrap();
     let mut storm = Command::new("java");
     storm.args(["-XX:TieredStopAtLevel=1", "-Dstorm.local.sleeptime=0", "-Dstorm.jar=test.jar"]);
     storm.arg(format!("-Djava.io.tmpdir={}", project.path("").display()));
-    storm.args(["-cp", &format!("{}/*:test.jar", Storm::server().display())]);
-    project.succeed(storm.args(["org.apache.storm.LocalCluster", "Conformance", &project.out()]));
-    let expected = project.lines();
+    storm.args(["-cp", &format!("{}/*:test.jar:{json}", Storm::server().display())]);
+    project.succeed(storm.args(["org.apache.storm.LocalCluster", "Conformance", &project.out(), "shared"]));
+    let mut expected = project.lines();
     assert!(expected.len() > 700, "{expected:?}");
 
-    let main = ["test.jar", "Conformance", &project.out(), "-c", &quick_workers()];
-    project.succeed(&mut project.local(&main));
+    let main = ["test.jar", "Conformance", &project.out(), "--jars", &json, "-c", &quick_workers()];
+    project.succeed(project.local(&main).arg("shared"));
     assert_eq!(project.lines(), expected);
 
     let cluster = Whole::start(1, 3);
     project.succeed(cluster.verb(&["jar", "-c", "topology.workers=3"]).args(main));
+    expected.retain(|line| !line.starts_with("shared"));
     assert_eq!(project.lines(), expected);
+
+    let faults = ["jar", "-c", "topology.workers=2", "-c", &quick_workers(), "test.jar", "Faults", "uncopyable"];
+    project.succeed(&mut cluster.verb(&faults));
+    await_output(&cluster, &["status"], &["SQ9053", "cannot serialize Samples$Batch for another JVM"]);
 }
 
 /// The cases share a cluster, which then has the binary and Storm's jars.
@@ -57,37 +55,63 @@ fn status_and_logs_show_errors_hung_calls_and_crashes(cluster: &Whole) {
     await_output(cluster, &["status"], &["no such customer at Faults.misbehave(Faults.java:"]);
     await_output(cluster, &["logs", "faults"], &["at squall.storm.BoltTask.execute"]);
 
-    project.succeed(cluster.verb(&["jar", "--update"]).args(main).arg("hang"));
+    project.succeed(cluster.verb(&["jar", "--update", "-w", "0"]).args(main).arg("hang"));
     await_output(cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
 }
 
+/// The expected lines, and that no message is lost, were recorded from Storm 2.8.3 with Nimbus and supervisors. It ran
+/// `Listener` through the same steps: activate, rebalance with `-w 1 -e inbox=2`, 200 messages, and kill with `-w 0`.
+/// Only `worker shutdown` comes from its source instead, because its worker was killed before it got that far. Its
+/// `LocalCluster` cannot show this, because its workers are threads.
 #[test]
-fn a_task_closes_before_its_next_instance_opens() {
+fn a_jvm_that_loses_a_task_restarts_as_a_storm_worker_does() {
+    const OPEN: &str = "open id=true port=true logs=true conf=true";
+    const START: [&str; 2] = ["worker start 3", "store#4 prepare"];
+    const STOP: [&str; 3] = ["store#4 unhook", "store#4 cleanup", "worker shutdown"];
+
     let project = Project::new();
     let cluster = Whole::start(1, 1);
-    let out = format!("out={}", project.out());
-    let settings = ["-c", &out, "-c", &quick_workers(), "-c", "lifecycle=1", "-c", "topology.acker.executors=0"];
-    let main = &[&["--wait"], &settings[..], &["test.jar", "Faults", "forget"]].concat();
-    let await_calls = |expected: &str| {
-        wait_for(expected, || {
-            let text = std::fs::read_to_string(project.out()).unwrap();
-            let calls = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("reader#4 "))).join(" ");
-            if calls == expected { Ok(()) } else { Err(text) }
-        });
-    };
+    let inbox = project.path("inbox");
+    fs::create_dir(&inbox).unwrap();
+    fs::create_dir(project.path("conf")).unwrap();
+    fs::write(project.path("conf/site.properties"), "").unwrap();
 
-    project.succeed(cluster.verb(&["jar"]).args(main));
-    await_calls("prepare");
-    let slots = cluster.slots("faults").unwrap();
-    cluster.json(&["rebalance", "faults", "-e", "reader=2", "--wait"]).unwrap();
-    await_calls("prepare cleanup prepare");
-    assert_eq!(cluster.slots("faults").unwrap(), slots, "the slot has restarted");
+    let mut submit = cluster.verb(&["jar", "--wait", "-c", &format!("out={}", project.out()), "-c", &quick_workers()]);
+    submit.args(["-c", r#"topology.auto.task.hooks=["Listener$TaskHook"]"#, "test.jar", "Listener"]).arg(&inbox);
+    project.succeed(submit.env("STORM_CONF_DIR", project.path("conf")));
+    project.await_lines(START[0], 1);
+    assert_eq!(project.lines(), [START[0]], "a task has opened before the activation");
 
-    project.succeed(cluster.verb(&["jar", "--update"]).args(main));
-    await_calls("cleanup prepare");
+    cluster.json(&["activate", "listener"]).unwrap();
+    project.await_lines(OPEN, 2);
+    project.await_lines("prepare", 1);
 
-    assert!(cluster.json(&["rebalance", "faults", "-e", "reader=3"]).unwrap_err().contains("setNumTasks"));
-    assert!(cluster.json(&["autoscale", "faults", "reader=1..2"]).unwrap_err().contains("cannot scale automatically"));
+    cluster.json(&["rebalance", "listener", "-w", "1", "-e", "inbox=2", "--wait"]).unwrap();
+    project.await_lines(OPEN, 4);
+    for number in 0..200 {
+        fs::write(inbox.join(number.to_string()), "").unwrap();
+    }
+    project.await_messages(200);
+
+    // The bolt sleeps for 20 ms, and is far from saturated.
+    wait_for("the execute latency", || {
+        fs::write(inbox.join("more"), "").unwrap();
+        let store = metrics(&cluster, "listener", "store")?;
+        if store["execute_ns"]["p50"].as_u64() > Some(18_000_000) { Ok(()) } else { Err(store.to_string()) }
+    });
+
+    // Storm's collector passes a tuple on whether or not its spout is active.
+    cluster.json(&["deactivate", "listener", "--wait"]).unwrap();
+    fs::write(inbox.join("urgent"), "").unwrap();
+    project.await_lines("got urgent", 1);
+
+    assert!(cluster.json(&["rebalance", "listener", "-e", "inbox=3"]).unwrap_err().contains("setNumTasks"));
+    assert!(cluster.json(&["autoscale", "listener", "inbox=1..2"]).unwrap_err().contains("cannot scale automatically"));
+
+    cluster.json(&["kill", "listener", "-w", "0", "--wait"]).unwrap();
+    let text = fs::read_to_string(project.out()).unwrap();
+    let calls: Vec<_> = text.lines().filter(|line| !line.contains(" got ") && !line.ends_with(OPEN)).collect();
+    assert_eq!(calls, [&START[..], &STOP, &START, &STOP].concat());
 }
 
 fn an_update_and_a_kill_fail_no_tuple(cluster: &Whole) {
@@ -171,7 +195,7 @@ fn a_kafka_word_count_loses_no_row_through_faults_and_changes() {
         catch_up();
 
         cluster
-            .json(&["rebalance", "words", "-w", "5", "-n", "2", "-e", "count=6", "-e", "lines=2", "--wait"])
+            .json(&["rebalance", "words", "-w", "1", "-n", "2", "-e", "count=6", "-e", "lines=2", "--wait"])
             .unwrap();
         catch_up();
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
-use squall_test_servers::{Storm, wait_for};
+use squall_test_servers::{Storm, storm_libraries, wait_for};
 use squall_tests::whole::signal;
 
 use super::support::{Project, await_exit, compile, jvms_of};
@@ -58,6 +58,12 @@ fn storms_examples_with_shell_components_run() {
 }
 
 #[test]
+fn back_pressure_does_not_stop_a_shell_bolts_heartbeats() {
+    let project = Project::new();
+    project.run_until(project.local(&["test.jar", "Pressure"]).env("PYTHONPATH", storm_libraries()), "complete");
+}
+
+#[test]
 fn a_flux_file_runs_until_ctrl_c() {
     let project = Project::new();
     let file = "
@@ -79,12 +85,25 @@ streams: [{from: numbers, to: count, grouping: {type: SHUFFLE}}]";
 fn a_tuple_times_out_unless_it_is_extended_or_untracked() {
     let project = Project::new();
     let options = "topology.worker.childopts=-Dgreeting=heap%HEAP-MEM%";
-    project.run_until(&mut project.local(&["test.jar", "Faults", "forget", "-c", options]), "failed 0");
+    let process = project.run_until(&mut project.local(&["test.jar", "Faults", "forget", "-c", options]), "failed 0");
+    assert!(
+        process.said(40).contains("needs the JVM option -Dgreeting, so it gets its own JVM"),
+        "{}",
+        process.said(40)
+    );
+    drop(process);
     assert!(project.lines()[0].ends_with(" heap768"), "{:?}", project.lines());
 
     project.run_until(&mut project.local(&["test.jar", "Faults", "extend"]), " end");
     project
         .run_until(&mut project.local(&["test.jar", "Faults", "forget", "-c", "topology.acker.executors=0"]), " end");
+}
+
+#[test]
+fn a_topology_outlives_a_main_class_that_exits() {
+    let project = Project::new();
+    let process = project.run_until(&mut project.local(&["test.jar", "Faults", "forget", "0"]), "failed 0");
+    assert!(process.said(40).contains("faults starts again in its own JVM"), "{}", process.said(40));
 }
 
 #[test]
@@ -101,24 +120,27 @@ fn a_frozen_jvm_does_not_outlive_a_killed_squall() {
 #[test]
 fn an_exception_ends_the_run_with_its_stack_trace() {
     let project = Project::new();
-    let thrown = ["error[SQ9053]", "faulty[2] threw java.lang.IllegalStateException: no such customer", "\n at Parts$"];
-    project.fail(&mut project.local(&["test.jar", "Faults", "throw"]), &thrown);
+    let faults = |fault| project.local(&["test.jar", "Faults", fault, "-c", "lifecycle=1"]);
 
-    let named = ["cannot emit on stream default: cannot serialize java.lang.Thread"];
-    project.fail(&mut project.local(&["test.jar", "Faults", "unserializable"]), &named);
+    let cause =
+        "error[SQ9053]: the JVM ended with exit status: 1: faulty[2] threw java.lang.IllegalStateException: no such";
+    project.fail(&mut faults("throw"), &[cause, "\n at Parts$", "an unrelated last line"]);
+    assert!(project.lines().contains(&"faulty#2 cleanup".to_owned()), "{:?}", project.lines());
 
+    project.fail(faults("leak").env("STORM_JAR_JVM_OPTS", "-Xmx48m"), &["raise the heap"]);
     project.fail(
-        &mut project.local(&["test.jar", "Faults", "leak", "-c", "worker.heap.memory.mb=48"]),
-        &["raise the heap"],
+        &mut faults("exit"),
+        &["faulty[2] called System.exit at Faults.misbehave", "the shutdown hooks did not finish"],
     );
-    project.fail(&mut project.local(&["test.jar", "Faults", "exit"]), &["the shutdown hooks did not finish"]);
+    project.fail(faults("throw").args(["-c", "topology.worker.childopts=--bad"]), &["did not start", "option: --bad"]);
 }
 
 #[test]
 fn missing_features_are_refused_by_name() {
     let project = Project::new();
     for (line, feature) in [
-        ("trident.TridentMinMaxOfDevicesTopology t", "Trident"),
+        ("trident.TridentMinMaxOfDevicesTopology t", "Trident without ZooKeeper"),
+        ("trident.TridentWordCount t", "DRPC"),
         ("BasicDRPCTopology t", "DRPC"),
         ("ExclamationTopology", "LocalCluster"),
         (r#"ExclamationTopology t -c topology.blobstore.map={"k":{}}"#, "Storm's blob store"),
@@ -142,6 +164,18 @@ fn missing_tools_and_files_are_explained() {
 }
 
 mod soak {
+    /// The unit tests of admission control cover this on a simulated clock.
+    #[test]
+    #[ignore = "soak"]
+    fn a_bolt_that_never_acks_does_not_stop_its_spout() {
+        let project = super::Project::new();
+        project.run_until(&mut project.local(&["test.jar", "Unacked"]), " ms");
+
+        let lines = project.lines();
+        let longest_wait = lines.iter().find_map(|line| line.strip_suffix(" ms")?.split_once(' ')).unwrap().1;
+        assert!(longest_wait.parse::<u32>().unwrap() < 3_000, "{longest_wait} ms, with a timeout of 6 s");
+    }
+
     #[test]
     #[ignore = "soak"]
     fn tuples_reach_every_bolt_of_storms_other_examples() {

@@ -1,5 +1,6 @@
 //! Builds the test topologies, and runs commands that use them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::process::Command;
 
 use squall_test_servers::{Storm, wait_for};
 use squall_tests::Daemon;
+use squall_tests::whole::Whole;
 use tempfile::TempDir;
 
 /// Keeps short-lived JVMs from spending their time on compiling and verifying code.
@@ -25,7 +27,8 @@ pub fn files_in(folder: &Path) -> Vec<String> {
 /// Compiles the Java files in a folder, relative to this crate, with every warning as an error.
 pub fn compile(sources: &str, classes: &Path) {
     let sources = files_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join(sources));
-    let class_path = format!("{}/lib/*:{}/*", Storm::home().display(), Storm::kafka_client().display());
+    let folders = [Storm::home().join("lib"), Storm::kafka_client(), Storm::redis()];
+    let class_path = folders.map(|folder| format!("{}/*", folder.display())).join(":");
 
     let mut javac = Command::new("javac");
     javac.args(["-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8", "-proc:none", "-Xlint:all", "-Werror"]);
@@ -84,6 +87,24 @@ impl Project {
         lines
     }
 
+    /// Waits until `count` recorded lines end with `text`.
+    pub fn await_lines(&self, text: &str, count: usize) {
+        wait_for(&format!("{count} lines with {text:?}"), || {
+            let found = self.lines().iter().filter(|line| line.ends_with(text)).count();
+            if found >= count { Ok(()) } else { Err(format!("there are {found}")) }
+        });
+    }
+
+    /// Waits until a line `got N` is recorded for each N below `count`.
+    pub fn await_messages(&self, count: usize) {
+        wait_for(&format!("{count} messages"), || {
+            let lines = self.lines();
+            let got: BTreeSet<_> = lines.iter().filter_map(|line| line.split_once(" got ")).map(|it| it.1).collect();
+            let lost = (0..count).filter(|number| !got.contains(number.to_string().as_str())).count();
+            if lost == 0 { Ok(()) } else { Err(format!("{lost} are missing")) }
+        });
+    }
+
     /// Returns `squall jar --local` with these further arguments.
     pub fn local(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(squall_tests::binary::squall());
@@ -133,6 +154,22 @@ impl Project {
     }
 }
 
+/// Waits until a command prints all of `expected`.
+pub fn await_output(cluster: &Whole, line: &[&str], expected: &[&str]) {
+    wait_for(&format!("{expected:?} from {line:?}"), || {
+        let output = cluster.squall(line);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if expected.iter().all(|it| text.contains(it)) { Ok(()) } else { Err(text) }
+    });
+}
+
+/// Returns a component's metrics, as `squall top` shows them.
+pub fn metrics(cluster: &Whole, topology: &str, component: &str) -> Result<serde_json::Value, String> {
+    let top = cluster.json(&["top", topology, "--once"])?;
+    let mut components = top["topologies"][0]["components"].as_array().into_iter().flatten();
+    components.find(|it| it["component"] == component).cloned().ok_or_else(|| top.to_string())
+}
+
 /// Returns the JVMs that a process has started for its topologies.
 pub fn jvms_of(parent: i32) -> Vec<i32> {
     let is_child = |pid: &i32| {
@@ -143,7 +180,7 @@ pub fn jvms_of(parent: i32) -> Vec<i32> {
 }
 
 fn is_jvm(pid: i32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains("squall.storm.Host"))
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains("squall.storm."))
 }
 
 pub fn await_exit(jvm: i32) {

@@ -20,6 +20,7 @@ import org.apache.storm.task.OutputCollector;
 import org.apache.storm.task.TopologyContext;
 import org.apache.storm.task.WorkerTopologyContext;
 import org.apache.storm.task.WorkerUserContext;
+import org.apache.storm.testing.FeederSpout;
 import org.apache.storm.topology.TopologyBuilder;
 import org.apache.storm.topology.base.BaseStatefulBolt;
 import org.apache.storm.topology.base.BaseWindowedBolt;
@@ -31,9 +32,15 @@ import org.apache.storm.utils.TupleUtils;
 import org.apache.storm.utils.Utils;
 import org.apache.storm.windowing.TupleWindow;
 
-/** Topologies whose recorded lines do not depend on timing. It waits for their `end` lines, and kills them. */
+/**
+ * Topologies whose recorded lines do not depend on timing. It waits for their `end` lines, and kills them.
+ *
+ * <p>With a second argument, it adds one that needs the JVM of the main class. Its lines start with `shared`.
+ */
 public final class Conformance {
-    private static final int ENDS = 11;
+    private static final int ENDS = 12;
+    /** An object that has no copy. */
+    private static final Thread ORIGINAL = new Thread(() -> { });
 
     private Conformance() {}
 
@@ -53,9 +60,15 @@ public final class Conformance {
         TopologyBuilder state = new TopologyBuilder();
         state.setSpout("terms", new Parts.Numbers(100));
         state.setBolt("sum", new Sum(), 2).fieldsGrouping("terms", new Fields("n"));
-        StormSubmitter.submitTopology("state", conf, state.createTopology());
+        StormSubmitter.submitTopology("state", withMetrics(conf), state.createTopology());
 
-        while (Files.readAllLines(Path.of(args[0])).stream().filter(line -> line.endsWith(" end")).count() < ENDS) {
+        int ends = ENDS;
+        if (args.length > 1) {
+            share(conf);
+            ends++;
+        }
+
+        while (Files.readAllLines(Path.of(args[0])).stream().filter(line -> line.endsWith(" end")).count() < ends) {
             Thread.sleep(100);
         }
 
@@ -65,6 +78,30 @@ public final class Conformance {
         for (var topology : nimbus.getTopologySummaries()) {
             nimbus.killTopologyWithOpts(topology.get_name(), now);
         }
+    }
+
+    private static Config withMetrics(Config base) {
+        Config conf = new Config();
+        conf.putAll(base);
+        conf.registerMetricsConsumer(Measured.class);
+        conf.put(Config.TOPOLOGY_AUTO_TASK_HOOKS, List.of(Measured.Source.class.getName()));
+        conf.put(Config.TOPOLOGY_ENABLE_V2_METRICS_TICK, true);
+        conf.put(Config.TOPOLOGY_V2_METRICS_TICK_INTERVAL_SECONDS, 1);
+        conf.setStatsSampleRate(1);
+        return conf;
+    }
+
+    /** Feeds a spout from this thread. Its object passes through a tracked tuple and an untracked one. */
+    private static void share(Config conf) throws Exception {
+        FeederSpout feeder = new FeederSpout(new Fields("value"));
+        TopologyBuilder builder = new TopologyBuilder();
+        builder.setSpout("feeder", feeder);
+        builder.setBolt("shared-first", Parts.Lambda.acking((bolt, it) -> bolt.out.emit(it.getValues()))).globalGrouping("feeder");
+        builder.setBolt("shared-second", Parts.Lambda.acking((bolt, it) -> bolt.record((it.getValue(0) == ORIGINAL) + " end")))
+                .globalGrouping("shared-first");
+
+        StormSubmitter.submitTopology("shared", conf, builder.createTopology());
+        feeder.feed(new Values(ORIGINAL));
     }
 
     private static Parts.Lambda recorder() {
@@ -113,6 +150,14 @@ public final class Conformance {
             int content = Arrays.deepToString(it.getValues().toArray()).hashCode();
             bolt.record(bolt.calls + " " + it.getSourceStreamId() + " " + type + " " + content);
         }), 3).allGrouping("values").allGrouping("values", "other/stream");
+
+        // One of the three tasks is in another JVM if there is one.
+        builder.setBolt("samples", Parts.Lambda.acking((bolt, it) -> {
+            for (Object sample : Samples.all()) {
+                bolt.out.emit(it, new Values(sample));
+            }
+        })).globalGrouping("once");
+        builder.setBolt("copies", recorder(), 3).allGrouping("samples");
 
         builder.setBolt("expand", Parts.Lambda.acking((bolt, it) -> {
             for (int n = 1; n <= 20_000; n++) {

@@ -8,7 +8,7 @@ import org.apache.storm.tuple.Tuple;
 import org.apache.storm.tuple.Values;
 import org.apache.storm.utils.Utils;
 
-/** A topology whose bolt misbehaves in the way that the first argument names. */
+/** A topology whose bolt misbehaves in the way that the first argument names. A second one is main's exit code. */
 public final class Faults {
     private static final List<byte[]> LEAKED = new LinkedList<>();
 
@@ -20,14 +20,23 @@ public final class Faults {
         builder.setSpout("numbers", new Parts.Numbers(1));
         builder.setBolt("faulty", new Parts.Lambda((bolt, tuple) -> misbehave(fault, bolt, tuple))).globalGrouping("numbers");
         builder.setBolt("reader", Parts.Lambda.acking((bolt, tuple) -> { })).setNumTasks(2).globalGrouping("faulty");
+        if (fault.equals("uncopyable")) {
+            builder.setBolt("everywhere", Parts.Lambda.acking((bolt, tuple) -> { }), 2).allGrouping("faulty");
+        }
 
         StormSubmitter.submitTopology("faults", Map.of(Config.TOPOLOGY_MESSAGE_TIMEOUT_SECS, 4), builder.createTopology());
+        if (args.length > 1) {
+            System.exit(Integer.parseInt(args[1]));
+        }
     }
 
     private static void misbehave(String fault, Parts.Lambda bolt, Tuple tuple) {
         switch (fault) {
-            case "throw" -> throw new IllegalStateException("no such customer");
-            case "unserializable" -> bolt.out.emit(new Values(Thread.currentThread()));
+            case "throw" -> {
+                Runtime.getRuntime().addShutdownHook(new Thread(() -> System.err.println("an unrelated last line")));
+                throw new IllegalStateException("no such customer");
+            }
+            case "uncopyable" -> bolt.out.emit(new Values(new Samples.Batch(7)));
             case "forget" -> bolt.record(System.getProperty("greeting"));
             case "leak" -> {
                 while (true) {

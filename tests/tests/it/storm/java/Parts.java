@@ -26,9 +26,12 @@ public final class Parts {
 
     /** Appends a line to the file in the setting `out`. */
     static void record(TopologyContext context, Object text) {
-        String line = context.getThisComponentId() + "#" + context.getThisTaskId() + " " + text + "\n";
+        append((String) context.getConf().get("out"), context.getThisComponentId() + "#" + context.getThisTaskId() + " " + text);
+    }
+
+    static void append(String file, String line) {
         try {
-            Files.writeString(Path.of((String) context.getConf().get("out")), line, StandardOpenOption.APPEND);
+            Files.writeString(Path.of(file), line + "\n", StandardOpenOption.APPEND);
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
@@ -106,6 +109,7 @@ public final class Parts {
         transient OutputCollector out;
         transient List<Tuple> held;
         int calls;
+        private boolean recordsLifecycle;
         private final Step step;
 
         Lambda(Step step) {
@@ -129,6 +133,7 @@ public final class Parts {
             this.context = context;
             this.out = out;
             held = new ArrayList<>();
+            recordsLifecycle = conf.containsKey("lifecycle");
 
             context.registerGauge("calls", () -> calls);
             context.registerCounter("counter");
@@ -148,7 +153,7 @@ public final class Parts {
         }
 
         private void recordLifecycle(String call) {
-            if (context.getConf().containsKey("lifecycle")) {
+            if (recordsLifecycle) {
                 record(call);
             }
         }
