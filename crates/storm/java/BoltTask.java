@@ -17,6 +17,7 @@ import org.apache.storm.tuple.MessageId;
 import org.apache.storm.tuple.Tuple;
 import org.apache.storm.tuple.TupleImpl;
 import org.apache.storm.tuple.Values;
+import org.apache.storm.utils.Utils;
 import org.slf4j.LoggerFactory;
 
 /** Runs a bolt. Storm's builder has already wrapped basic, windowed and stateful bolts in this interface. */
@@ -34,7 +35,8 @@ final class BoltTask extends Task implements IOutputCollector {
     }
 
     private final Codec codec = new Codec(worker.handoff, context);
-    private final int tickSeconds = Job.number(conf, Config.TOPOLOGY_TICK_TUPLE_FREQ_SECS, 0);
+    /** A metrics consumer gets no ticks. */
+    private final int tickSeconds = Utils.isSystemId(place.component()) ? 0 : Job.number(conf, Config.TOPOLOGY_TICK_TUPLE_FREQ_SECS, 0);
     private long nextTick;
     /** The total time of the ticks, without their waits for the slot. */
     private long tickNanos;

@@ -59,7 +59,9 @@ public final class Conformance {
 
         TopologyBuilder state = new TopologyBuilder();
         state.setSpout("terms", new Parts.Numbers(100));
-        state.setBolt("sum", new Sum(), 2).fieldsGrouping("terms", new Fields("n"));
+        state.setBolt("sum", new Sum(), 2)
+                .fieldsGrouping("terms", new Fields("n"))
+                .addConfiguration(Config.TOPOLOGY_TICK_TUPLE_FREQ_SECS, 3_600);
         StormSubmitter.submitTopology("state", withMetrics(conf), state.createTopology());
 
         int ends = ENDS;
@@ -88,6 +90,8 @@ public final class Conformance {
         conf.put(Config.TOPOLOGY_ENABLE_V2_METRICS_TICK, true);
         conf.put(Config.TOPOLOGY_V2_METRICS_TICK_INTERVAL_SECONDS, 1);
         conf.setStatsSampleRate(1);
+        // A tick would end the consumer's bolt.
+        conf.put(Config.TOPOLOGY_TICK_TUPLE_FREQ_SECS, 1);
         return conf;
     }
 
