@@ -14,7 +14,7 @@ pub enum Step {
     Checkpoints,
     /// Kills and silent faults while `postgres-cdc` follows pgbench.
     Cdc,
-    /// Three hundred random edits and rebuilds on a cluster, compared with PostgreSQL.
+    /// Three hundred random edits and rebuilds on a cluster, and every wrong option and secret of every connector.
     Edits,
     /// Silent faults in a cluster with TLS, whose checkpoints and output are in S3.
     S3,
@@ -86,6 +86,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Edits) {
         steps.run("edits", || cluster_tests("pipelines::edits::soak::"));
+        steps.run("mistakes", || cluster_tests("pipelines::mistakes::soak::"));
     }
     if wanted(Step::Histories) {
         steps.run("histories", || cluster_tests("processes::histories::soak::"));

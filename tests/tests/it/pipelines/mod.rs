@@ -9,6 +9,7 @@ mod healing;
 mod idle;
 mod isolation;
 mod logs;
+mod mistakes;
 mod money;
 mod operations;
 mod proof;
