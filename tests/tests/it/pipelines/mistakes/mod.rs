@@ -78,7 +78,8 @@ impl Case {
     }
 
     fn feed(&self, site: &Site) -> Value {
-        json!({ "type": "file", "path": self.feed_path(site), "shared": true, "follow": true, "fields": { "id": "int" } })
+        let path = self.feed_path(site);
+        json!({ "type": "file", "path": path, "shared": true, "follow": true, "fields": { "id": "int" } })
     }
 
     /// Creates a pipeline in which `sink.out` writes the IDs to a server, and `spout.back` reads them from there.
