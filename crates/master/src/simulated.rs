@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::health::assessment;
 use crate::health::symptoms::Evidence;
-use crate::soft_state::{Stats, View};
+use crate::soft_state::{Applied, Stats, View};
 
 /// The metrics and health issues that workers have sent to one leader.
 #[derive(Debug, Default)]
@@ -34,7 +34,11 @@ impl SlotEvidence {
     /// Answers a request for assessments.
     pub fn assess(&self, leader: &Leader, cx: Context<'_>, names: &[TopologyName]) -> Assessments {
         let now = Instant::now();
+
+        // The simulated workers do not report the revision that they have applied.
+        let applied = Applied { revision: cx.state.revision(), ..Applied::default() };
         let view = View {
+            applied: cx.state.workers().keys().map(|name| (name.clone(), applied)).collect(),
             workers: leader.workers(cx),
             reported: leader.reports().clone(),
             concerns: self.issues.clone(),

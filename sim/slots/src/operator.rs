@@ -19,10 +19,12 @@ pub enum Flaw {
     Rejects,
     /// Its sink commits nothing.
     Stalls,
+    /// Its sink cannot connect.
+    Mistyped,
 }
 
 impl Flaw {
-    const ALL: [Self; 3] = [Self::Crashes, Self::Rejects, Self::Stalls];
+    const ALL: [Self; 4] = [Self::Crashes, Self::Rejects, Self::Stalls, Self::Mistyped];
 
     /// Returns the defect of a package, if it has one.
     pub fn of(package: BlobId) -> Option<Self> {
@@ -37,6 +39,8 @@ impl Flaw {
 /// An operator and its topology.
 pub struct Operator {
     pub name: TopologyName,
+    /// Whether new versions are pipelines, which must open before they commit a checkpoint.
+    pub submits_pipelines: bool,
     checked: Checked,
     /// The number of packages created so far.
     packages: u8,
@@ -45,7 +49,12 @@ pub struct Operator {
 impl Operator {
     /// Submits the topology.
     pub fn new(checked: &Checked, masters: &mut Masters) -> Self {
-        let mut operator = Self { name: "oracle".parse().expect("legal"), checked: checked.clone(), packages: 0 };
+        let mut operator = Self {
+            name: "oracle".parse().expect("legal"),
+            submits_pipelines: false,
+            checked: checked.clone(),
+            packages: 0,
+        };
         Flaw::ALL.into_iter().for_each(|flaw| store(masters, flaw.package()));
         let submit = Submit { update: false, ..operator.next_version(masters) };
         assert!(masters.apply(Command::Submit(Box::new(submit))), "the first submission was refused");
@@ -57,9 +66,14 @@ impl Operator {
         self.packages += 1;
         let package = BlobId::from_bytes([self.packages; 32]);
         store(masters, package);
+
+        let mut description = self.checked.describe();
+        if self.submits_pipelines {
+            squall_control::Origin::default().add_to(&mut description);
+        }
         Submit {
             name: self.name.clone(),
-            description: Arc::from(self.checked.describe().to_string()),
+            description: Arc::from(description.to_string()),
             package: Some(package),
             config: BTreeMap::new(),
             options: Options::default(),

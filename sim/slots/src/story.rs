@@ -28,6 +28,10 @@ pub enum Story {
     RejectingUpdate,
     /// The topology is updated to a version whose sink commits nothing.
     StallingUpdate,
+    /// The topology is edited to a pipeline that works, without a standby period.
+    GoodEdit,
+    /// The topology is edited to a pipeline whose sink cannot connect, without a standby period.
+    MistypedEdit,
     /// The first rows take a bolt more time than one executor has.
     Surge,
 }
@@ -62,8 +66,8 @@ impl Story {
             Self::SecondSickWorker => &[Healed, Healed, Finished],
             Self::DeadServer | Self::RefusingServer => &[Finished],
             Self::SilentServer => &[Healed, HealingFailed, Finished],
-            Self::GoodUpdate => &[TrialPassed, Finished],
-            Self::RejectingUpdate | Self::StallingUpdate => &[TrialFailed, Finished],
+            Self::GoodUpdate | Self::GoodEdit => &[TrialPassed, Finished],
+            Self::RejectingUpdate | Self::StallingUpdate | Self::MistypedEdit => &[TrialFailed, Finished],
             Self::Surge => &[Grew, Shrank, Finished],
         };
 

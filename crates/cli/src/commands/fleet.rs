@@ -9,9 +9,10 @@ use squall_proto::v1::pipeline_change::Action;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
+use super::topologies::RebalanceArgs;
 use super::views;
 use crate::client::wait::{self, WaitArgs};
-use crate::client::{Client, Session, pipelines};
+use crate::client::{Session, pipelines};
 use crate::error::CliError;
 use crate::output::View;
 
@@ -88,7 +89,7 @@ pub async fn balance(args: &FleetArgs, session: &mut Session) -> Result<ExitCode
     let mut changed = Changed { verb: "moved", names: Vec::new(), total: names.len() };
 
     for name in names {
-        if pipelines::patiently(args.wait_timeout, async || spread(session, &name).await).await? {
+        if pipelines::patiently(args.wait_timeout, async || spread(session, &name, args.wait_timeout).await).await? {
             eprintln!("moving {name}");
             wait::settled(session, &WaitArgs::of(args.wait_timeout), &name, 0).await?;
             wait::working(session, &WaitArgs::of(args.wait_timeout), &name, 0).await?;
@@ -99,11 +100,10 @@ pub async fn balance(args: &FleetArgs, session: &mut Session) -> Result<ExitCode
 }
 
 /// Starts an even spread. Returns `false` if the topology is already in the best place.
-async fn spread(session: &mut Session, name: &str) -> Result<bool, CliError> {
-    let mutation = Client::mutation()?;
-    let request = &v1::RebalanceRequest { mutation, name: name.to_owned(), evenly: true, ..Default::default() };
+async fn spread(session: &mut Session, name: &str, timeout: Duration) -> Result<bool, CliError> {
+    let args = RebalanceArgs::evenly(name);
 
-    let preview = &v1::PlanRequest { what: Some(v1::plan_request::What::Rebalance(request.clone())) };
+    let preview = &v1::PlanRequest { what: Some(v1::plan_request::What::Rebalance(args.request(None))) };
     let plan =
         session.client.ask(|link| async move { TopologiesClient::new(link).plan(preview.clone()).await }).await?;
     let worker = |slot: &Option<v1::Slot>| slot.as_ref().map(|slot| slot.worker.clone());
@@ -111,6 +111,6 @@ async fn spread(session: &mut Session, name: &str) -> Result<bool, CliError> {
         return Ok(false);
     }
 
-    session.client.change(|link| async move { TopologiesClient::new(link).rebalance(request.clone()).await }).await?;
+    super::jar::rebalance::send(&args, &WaitArgs::of(timeout), session).await?;
     Ok(true)
 }

@@ -169,6 +169,9 @@ async fn set(
             wait::working(session, &WaitArgs::of(timeout), topology, 0).await?;
         }
     }
+    if request.erase_old {
+        views::warn(&["the previous value is erased, so a wrong one stops output; check `squall status`".to_owned()]);
+    }
 
     let restarts = match (answer.restarted.is_empty(), wait) {
         (true, _) => "",

@@ -72,7 +72,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, NotADuration> {
 }
 
 /// Arguments of `squall rebalance`.
-#[derive(Clone, clap::Args)]
+#[derive(Default, Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").args(["parallelism", "evenly", "max_slots"]).required(true).multiple(true))]
 pub struct RebalanceArgs {
     /// Topology name
@@ -137,6 +137,11 @@ fn count(text: &str) -> Result<(String, u32), &'static str> {
 }
 
 impl RebalanceArgs {
+    /// Returns the arguments that spread a topology evenly.
+    pub fn evenly(name: &str) -> Self {
+        Self { name: name.to_owned(), evenly: true, ..Self::default() }
+    }
+
     /// Sends the request.
     pub async fn send(&self, session: &mut Session) -> Result<v1::RebalanceResponse, CliError> {
         let request = &self.request(Client::mutation()?);
@@ -409,10 +414,7 @@ fn standby_label(name: &str) -> String {
 /// Runs `squall rebalance`.
 pub async fn rebalance(args: &WithWait<RebalanceArgs>, session: &mut Session) -> Result<ExitCode, CliError> {
     let name = &args.what.name;
-    let answer = match super::jar::rebalance::Paused::begin(&args.what, session).await? {
-        Some(paused) => paused.rebalance(&args.what, &args.wait, session).await?,
-        None => args.what.send(session).await?,
-    };
+    let answer = super::jar::rebalance::send(&args.what, &args.wait, session).await?;
     wait::settled(session, &args.wait, name, answer.version).await?;
     wait::working(session, &args.wait, name, answer.version).await?;
     session.show(&Rebalanced { name: name.clone(), waited: args.wait.wait, answer })

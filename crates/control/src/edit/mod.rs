@@ -14,6 +14,7 @@ mod rebuild;
 mod refusal;
 mod released;
 mod rules;
+mod sharing;
 
 use squall_types::Timestamp;
 use squall_types::topology::rebuild::{DELETE_STALE, Mode, PART, Rebuild};
@@ -28,6 +29,7 @@ use self::plan::MAX_PLAN_SIZE;
 pub use self::plan::{Node, Output, PLAN, Plan, Role, SAVEPOINT_PLAN_FILE};
 use self::rebuild::Modes;
 pub use self::refusal::{Harm, Obstacle, UnsafeEdit};
+pub use self::sharing::{SharedPosition, shared_positions};
 
 /// The user's choices for an edit.
 #[derive(Clone, Copy, Debug, Default)]

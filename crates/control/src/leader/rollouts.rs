@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - a wrong value pauses one working topology, and then the roll-out waits;
-//! - the leader restarts a topology for a new value only if that loses no rows and no state;
+//! - the leader restarts a topology for a new value only if it has checkpoints, or has nothing to lose;
 //! - a topology that a server refuses tries its other value, ever less often.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub(super) struct Rollouts {
 pub(super) fn awaits_turn(state: &State, topology: &Deployed) -> bool {
     let mut uses = state.secret_uses(topology.name());
     uses.any(|(secret, used)| used.stage == UseStage::Waiting && !state.is_rollout_paused(secret))
-        && topology.can_restart()
+        && topology.restarts_for_secrets()
 }
 
 impl Rollouts {
@@ -116,7 +116,8 @@ impl Rollouts {
         }
 
         let attempts = self.attempts.entry(name.clone()).or_default();
-        if tries.is_empty() || cx.now < attempts.next || is_on_trial(cx.state, name) || !topology.can_restart() {
+        if tries.is_empty() || cx.now < attempts.next || is_on_trial(cx.state, name) || !topology.restarts_for_secrets()
+        {
             return None;
         }
         attempts.next = cx.now + RETRY.delay_after(attempts.count);
@@ -196,7 +197,7 @@ fn next_turn(state: &State, topologies: &[&Deployed], assessments: &Assessments)
             Opening::Unproven => Rank::CannotProve,
             Opening::Pending(_) => Rank::DoesNotWork,
         };
-        if best.as_ref().is_none_or(|(best, _)| rank < *best) && topology.can_restart() {
+        if best.as_ref().is_none_or(|(best, _)| rank < *best) && topology.restarts_for_secrets() {
             best = Some((rank, topology));
         }
     }

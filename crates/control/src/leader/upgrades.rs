@@ -166,9 +166,15 @@ impl UpgradeView<'_> {
     /// Returns the step to take while the old version is on standby.
     fn after_switch(&self, worse_for: Option<Duration>, opening: Progress) -> Option<UpgradeStep> {
         let (old, new, period) = (self.old_version(), self.new_version(), self.standby.standby_period());
-        // End the standby early if it has lost a slot, because it could not resume.
-        if self.lost_old_slot().is_some() {
-            return Some(UpgradeStep::Finish);
+        // End the standby early if it has lost a slot, because it could not resume. With checkpoints it can fail over
+        // instead, which is safer than keeping a version that has not opened.
+        if let Some(slot) = self.lost_old_slot() {
+            let returns = self.is_opening && old.has_checkpoints();
+            return Some(if returns {
+                UpgradeStep::Undo(RollbackReason::Lost(slot.clone()))
+            } else {
+                UpgradeStep::Finish
+            });
         }
         if let Some(reason) = self.new_version_failure() {
             return Some(UpgradeStep::Undo(reason));
@@ -184,6 +190,8 @@ impl UpgradeView<'_> {
             }
             _ if self.is_opening && opening == Progress::Undecided => return None,
             Verdict::Worse(_) => Duration::MAX,
+            // The first checkpoint waits for the end of this upgrade, so no row can prove the new version before it.
+            _ if period.is_zero() => period,
             Verdict::Passed if self.awaits_secret => Duration::ZERO,
             Verdict::Unproven => period.saturating_add(trial::extension(new)),
             Verdict::Passed | Verdict::Unknown => period,

@@ -181,6 +181,11 @@ impl Deployed {
         !self.has_checkpoints() && self.shape.checked().components().iter().any(|it| !it.keeps.is_empty())
     }
 
+    /// Returns `true` if the leader restarts this version to give it a new value of a secret.
+    pub fn restarts_for_secrets(&self) -> bool {
+        self.has_checkpoints() || self.can_restart()
+    }
+
     /// Returns `true` if this version recovers all its state and rows after a restart.
     pub fn can_restart(&self) -> bool {
         let guarantees = GUARANTEES.get(&self.shape.checked().topology().config).unwrap_or_default();

@@ -105,7 +105,7 @@ impl State {
 
         // A topology that is on trial may have stopped, so it does not wait for its turn.
         let is_urgent = new.erases_previous || used.as_ref().is_some_and(|it| it.stage == UseStage::OnTrial);
-        let restarts = is_urgent && deployed.can_restart() && self.standby(topology).is_none();
+        let restarts = is_urgent && deployed.restarts_for_secrets() && self.standby(topology).is_none();
         let previous = if new.erases_previous { new.sealed.clone() } else { worked.clone() };
         if !restarts {
             return Some(SecretUse { previous, stage: UseStage::Waiting, since: self.revision });

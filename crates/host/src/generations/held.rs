@@ -21,6 +21,8 @@ const POLL: Duration = Duration::from_millis(200);
 
 /// The cause that `squall status` shows if a held checkpoint is late.
 pub(super) const CAUSE: &str = "the new version rejects records, so its output waits until its trial is decided";
+/// The same for a first checkpoint.
+const OPENING_CAUSE: &str = "the new version's output waits until its sources and sinks have opened";
 
 /// Returns the number of records that a slot has rejected in its generation.
 pub(super) fn rejections(monitor: &Monitor) -> u64 {
@@ -52,6 +54,8 @@ pub(super) struct Held<'a> {
     reports: Vec<(usize, Report)>,
     /// Completes when the checkpoint may commit, with `true` if the trial is over.
     verdict: Option<LocalBoxFuture<'a, bool>>,
+    /// Whether the checkpoint is held only because the version has not opened.
+    is_opening: bool,
     is_over: bool,
 }
 
@@ -59,7 +63,7 @@ impl<'a> Held<'a> {
     /// With `is_opening`, holds the first checkpoint until the leader has seen the sources and sinks open.
     pub(super) fn new(storage: &'a Storage, version: u64, is_opening: bool) -> Self {
         let verdict = is_opening.then(|| verdict(storage, version, |_| true));
-        Self { storage, version, reports: Vec::new(), verdict, is_over: false }
+        Self { storage, version, reports: Vec::new(), verdict, is_opening, is_over: false }
     }
 
     /// Holds the checkpoint in progress, which covers rejected records. Returns `false` if the trial is over.
@@ -68,6 +72,7 @@ impl<'a> Held<'a> {
             let began = Instant::now();
             let is_accepted = move |trial: Trial| !trial.holds && began.elapsed() >= REPORTED_IN;
             self.verdict = Some(verdict(self.storage, self.version, is_accepted));
+            self.is_opening = false;
         }
         !self.is_over
     }
@@ -78,7 +83,7 @@ impl<'a> Held<'a> {
             return Some((index, report));
         }
         self.reports.push((index, report));
-        None
+        self.is_opening.then(|| (index, Report::Waiting { cause: OPENING_CAUSE.to_owned(), indirect: false }))
     }
 
     /// Waits until the held checkpoint may commit, and returns its reports. Cancel safe.
@@ -135,7 +140,7 @@ mod tests {
 
         write(true).await;
         let mut held = Held::new(&storage, 2, true);
-        assert!(held.filter(0, saved()).is_none());
+        assert!(matches!(held.filter(0, saved()), Some((0, Report::Waiting { .. }))));
         assert!(timeout(Duration::from_secs(60), held.released()).await.is_err());
 
         write(false).await;

@@ -206,9 +206,14 @@ pub(crate) fn opening(topology: &Deployed, view: &View) -> Vec<String> {
     let slots: std::collections::BTreeSet<_> =
         topology.slots().filter(|_| topology.current().package.is_some()).collect();
     let silent = slots.into_iter().filter(|slot| !has_metrics(*slot)).map(|slot| format!("slot {slot}"));
-    let components =
-        progress.into_iter().flat_map(|it| &it.opening).map(|name| format!("component {}", printable(name)));
-    silent.chain(components).collect()
+
+    // A new version tests its restore before the switch. Those tasks have stopped without opening anything.
+    let mut components = BTreeSet::new();
+    if let Some(progress) = progress {
+        let stopped = progress.components.iter().filter(|(_, it)| is_active && it.is_stopped);
+        components.extend(stopped.map(|(name, _)| name).chain(&progress.opening));
+    }
+    silent.chain(components.into_iter().map(|name| format!("component {}", printable(name)))).collect()
 }
 
 #[cfg(test)]

@@ -16,7 +16,9 @@ const NEEDS_RESTART: Code = Code::new(6215);
 pub(crate) fn describe(state: &State, name: &TopologyName, used: &SecretUse) -> v1::SecretUse {
     let mut cause = String::new();
     let use_state = match &used.stage {
-        UseStage::Waiting if state.topology(name).is_some_and(|it| !it.can_restart()) => UseState::NeedsRestart,
+        UseStage::Waiting if state.topology(name).is_some_and(|it| !it.restarts_for_secrets()) => {
+            UseState::NeedsRestart
+        }
         UseStage::Waiting => UseState::Waiting,
         UseStage::OnTrial | UseStage::Returning => UseState::OnTrial,
         UseStage::Unproven => UseState::Unproven,

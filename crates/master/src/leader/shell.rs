@@ -231,7 +231,7 @@ impl Shell {
                 Prober::Worker(worker) => self.streams.send_probe(&worker, Down::Probe(link::probe(probe))),
             },
             Action::ProbeServer(probe) => {
-                self.streams.send_probe(&probe.by, Down::ServerProbe(link::server_probe(&probe)))
+                self.streams.send_probe(&probe.by, Down::ServerProbe(link::server_probe(&probe)));
             }
             Action::Forget(worker) => {
                 self.streams.remove(&worker);

@@ -5,6 +5,7 @@
 use squall_control::Deployed;
 use squall_proto::live::declared_name;
 use squall_types::cluster::SecretName;
+use squall_types::topology::Topology;
 use squall_types::topology::settings::PIPELINE;
 use toml::{Table, Value};
 
@@ -36,7 +37,6 @@ impl<'a> Options<'a> {
         }
 
         // Passwords and attached files are parameters, whose values are in the attachments.
-        let has_parameter = |value: &Value| contains(value, &|it| it.as_str().is_some_and(|text| text.contains("${")));
         let has_new_attachments = self.version.shape().attachments() != old.version.shape().attachments();
         let has_new_tables =
             section == "bolt" && SHARED_BY_BOLTS.iter().any(|it| self.file.get(*it) != old.file.get(*it));
@@ -60,6 +60,21 @@ impl<'a> Options<'a> {
         let name = declared_name(self.version.shape().checked(), component);
         COMPONENTS.into_iter().find_map(|section| Some((section, self.file.get(section)?.get(name)?.as_table()?)))
     }
+}
+
+/// Returns `true` if sources of two pipelines have the same options, and thus the same server.
+pub(crate) fn is_same_source(a: (&Topology, &str), b: (&Topology, &str)) -> bool {
+    let options = |(topology, name): (&Topology, &str)| {
+        let file: Table = PIPELINE.get(&topology.config)?.file.parse().ok()?;
+        file.get("spout")?.get(name)?.as_table().cloned()
+    };
+
+    let Some((a, b)) = options(a).zip(options(b)) else { return false };
+    server_options(&a).eq(server_options(&b)) && !a.values().any(has_parameter)
+}
+
+fn has_parameter(value: &Value) -> bool {
+    contains(value, &|it| it.as_str().is_some_and(|text| text.contains("${")))
 }
 
 fn server_options(options: &Table) -> impl Iterator<Item = (&String, &Value)> {

@@ -8,10 +8,12 @@ mod samples;
 mod stats;
 mod view;
 
+#[cfg(any(test, feature = "simulation"))]
+pub(crate) use applied::Applied;
 pub(crate) use applied::AppliedRevisions;
 pub(crate) use flows::{Flows, Roots};
 pub(crate) use progress::{ComponentProgress, Count, Outcomes, Trend, VersionProgress, is_in_snapshot};
 pub(crate) use stats::Stats;
-pub(crate) use view::{ComponentReport, DaemonReport, SlotMetrics, View};
 #[cfg(test)]
-pub(crate) use {applied::Applied, view::CheckpointReport};
+pub(crate) use view::CheckpointReport;
+pub(crate) use view::{ComponentReport, DaemonReport, SlotMetrics, View};

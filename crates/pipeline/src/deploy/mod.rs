@@ -180,7 +180,7 @@ impl Pipeline {
 
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
-            if self.component(part.id.as_str()).and_then(|it| it.source_facts()).is_some_and(|facts| facts.listens) {
+            if self.component(part.id.as_str()).and_then(Component::source_facts).is_some_and(|facts| facts.listens) {
                 LISTENS.write(&mut part.config, true);
             }
         }

@@ -289,6 +289,10 @@ impl Sink for Table {
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
+        if self.flaw == Some(Flaw::Mistyped) {
+            return Err(SinkError::retry("connection refused").with_kind(Story::MistypedEdit.problem()));
+        }
+
         self.remote.reach_server()
     }
 

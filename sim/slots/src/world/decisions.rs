@@ -42,7 +42,7 @@ impl World {
         match story {
             _ if elapsed.is_zero() => self.begin_story(audit, now, story),
             Story::DeadServer | Story::SilentServer | Story::RefusingServer if elapsed == OUTAGE => {
-                audit.cut_from_server([])
+                audit.cut_from_server([]);
             }
             Story::SecondSickWorker if elapsed == SECOND_FAULT => {
                 let second = self.worker_of("table");
@@ -77,6 +77,11 @@ impl World {
             Story::GoodUpdate => self.operator.upgrade(&mut self.masters, None, STANDBY),
             Story::RejectingUpdate => self.operator.upgrade(&mut self.masters, Some(Flaw::Rejects), STANDBY),
             Story::StallingUpdate => self.operator.upgrade(&mut self.masters, Some(Flaw::Stalls), STANDBY),
+            Story::GoodEdit | Story::MistypedEdit => {
+                let flaw = (story == Story::MistypedEdit).then_some(Flaw::Mistyped);
+                self.operator.submits_pipelines = true;
+                self.operator.upgrade(&mut self.masters, flaw, Duration::ZERO);
+            }
             Story::Surge => {}
         }
     }

@@ -4,7 +4,12 @@ use std::process::Command;
 
 #[test]
 fn stories_lead_to_their_decisions() {
-    let stories = [("silent-server", "HealingFailed"), ("rejecting-update", "TrialFailed"), ("surge", "Shrank")];
+    let stories = [
+        ("silent-server", "HealingFailed"),
+        ("rejecting-update", "TrialFailed"),
+        ("mistyped-edit", "TrialFailed"),
+        ("surge", "Shrank"),
+    ];
 
     for (story, decision) in stories {
         let mut command = Command::new(env!("CARGO_BIN_EXE_squall-sim-slots"));

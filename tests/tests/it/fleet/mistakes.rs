@@ -116,12 +116,57 @@ fn an_edit_that_does_not_work_is_undone_but_an_outage_does_not_undo_one() {
     shop.postgres.restart();
     shop.assert_counts(&["a"]);
 
+    lose_the_old_version_during_a_trial(&mut shop);
+
     shop.site.append(
         "a.toml",
         r#"sink.lost = { type = "postgres", input = "rows", url = { secret = "db" }, table = "missing" }"#,
     );
     shop.site.run("apply a.toml --ignore-failures").expect(4, "is deployed, but does not work");
     shop.site.run("rebalance a --evenly --wait").expect(4, "does not work");
+}
+
+fn lose_the_old_version_during_a_trial(shop: &mut Shop) {
+    let closed = Port::reserve();
+    let sink =
+        format!(r#"sink.typo = {{ type = "redis", input = "rows", server = "{}", stream = "s" }}"#, closed.address());
+    shop.site.write("typo.toml", &(shop.site.read("a.toml") + &sink));
+    let old = shop.site.slot("a").to_string();
+
+    let mut apply = shop.site.command("apply typo.toml");
+    let applying = std::thread::spawn(move || run(&mut apply, ""));
+    shop.site.until("status", |it| it.to_string().contains("component typo"));
+    shop.site.unplug((1..=3).find(|number| old.contains(&format!("\"n{number}"))).unwrap());
+
+    applying.join().unwrap().expect(4, "rolled back");
+    shop.assert_counts(&["a"]);
+}
+
+#[test]
+fn a_copy_does_not_take_records_from_its_original() {
+    let site = Site::start(1);
+    let redis = Port::reserve();
+    let file = format!(
+        r#"name = "first"
+spout.rows = {{ type = "redis", server = "{}", stream = "s", group = "g", fields = {{ key = "int" }} }}
+sink.out = {{ type = "file", input = "rows", path = "first.jsonl" }}
+"#,
+        redis.address()
+    );
+    site.write("first.toml", &file);
+    site.run("apply first.toml").expect(0, "rows has a problem");
+
+    site.write("copy.toml", &file.replace("first", "copy"));
+    site.run("apply copy.toml").expect(1, "SQ5047");
+
+    site.edit("copy.toml", "key = ", "id = ");
+    site.run("apply copy.toml --dry-run").expect(0, "if they read the same server");
+
+    site.edit("copy.toml", "\"g\"", "\"h\"");
+    assert!(!site.run("apply copy.toml").expect(0, "1 created").contains("the same"));
+
+    site.edit("copy.toml", "copy.jsonl", "first.jsonl");
+    site.run("apply copy.toml --dry-run").expect(0, "first already writes to file");
 }
 
 #[test]

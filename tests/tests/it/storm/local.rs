@@ -132,7 +132,10 @@ fn an_exception_ends_the_run_with_its_stack_trace() {
         &mut faults("exit"),
         &["faulty[2] called System.exit at Faults.misbehave", "the shutdown hooks did not finish"],
     );
-    project.fail(faults("throw").args(["-c", "topology.worker.childopts=--bad"]), &["did not start", "option: --bad"]);
+    project.fail(
+        faults("throw").args(["-c", "topology.worker.childopts=-javaagent:lost.jar"]),
+        &["did not start", "missing : lost.jar"],
+    );
 }
 
 #[test]

@@ -22,12 +22,24 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(86_400);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Requests a rebalance. If the topology is an active jar, pauses it first, and returns after the move.
+pub async fn send(
+    args: &RebalanceArgs,
+    wait: &WaitArgs,
+    session: &mut Session,
+) -> Result<v1::RebalanceResponse, CliError> {
+    match Paused::begin(args, session).await? {
+        Some(paused) => paused.rebalance(args, wait, session).await,
+        None => args.send(session).await,
+    }
+}
+
 /// A jar whose spouts have been paused, and its placement at that time.
-pub struct Paused(v1::Topology);
+struct Paused(v1::Topology);
 
 impl Paused {
     /// Pauses an active jar, and waits while its bolts finish their work. Returns `None` for any other topology.
-    pub async fn begin(args: &RebalanceArgs, session: &mut Session) -> Result<Option<Self>, CliError> {
+    async fn begin(args: &RebalanceArgs, session: &mut Session) -> Result<Option<Self>, CliError> {
         let current = match get(&args.name, session).await {
             Ok(current) => current,
             // The rebalance itself reports the refusal.
@@ -63,7 +75,7 @@ impl Paused {
     }
 
     /// Moves the executors, and resumes the spouts even if that fails.
-    pub async fn rebalance(
+    async fn rebalance(
         self,
         args: &RebalanceArgs,
         wait: &WaitArgs,

@@ -75,7 +75,7 @@ fn outdated(state: &State, secret: &SecretName, changed: &BTreeSet<TopologyName>
 fn in_turn(state: &State, secret: &SecretName) -> Vec<String> {
     let mut names = Vec::new();
     for (name, used) in state.rollouts().get(secret).into_iter().flatten() {
-        if used.stage == UseStage::Waiting && state.topology(name).is_some_and(Deployed::can_restart) {
+        if used.stage == UseStage::Waiting && state.topology(name).is_some_and(Deployed::restarts_for_secrets) {
             names.push(name.to_string());
         }
     }
@@ -95,7 +95,12 @@ fn topologies_of(
         Some(old) if request.grant => Ok(&old.topologies | &listed),
         None if request.grant => Err(Refusal::from(RegistryRefusal::UnknownSecret(name.clone())).into()),
         Some(old) if listed.is_empty() => Ok(old.topologies.clone()),
-        None if listed.is_empty() => Err(Fault::field("topologies", "a new secret needs --for PIPELINE")),
+        None if listed.is_empty() => Err(Fault::new(
+            tonic::Code::InvalidArgument,
+            squall_types::codes::BAD_REQUEST,
+            format!("there is no secret {name} yet, and a new secret needs --for PIPELINE"),
+            "check the name with `squall secrets`, or name the pipelines that may read it",
+        )),
         _ => Ok(listed),
     }
 }

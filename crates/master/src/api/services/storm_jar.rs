@@ -2,7 +2,7 @@
 //!
 //! Java components divide their work by task ID, and keep their state on the heap, where it cannot move.
 
-use squall_control::Deployed;
+use squall_control::{Deployed, Lifecycle};
 use squall_types::codes;
 use squall_types::topology::settings::STORM_JAR;
 
@@ -21,4 +21,16 @@ pub(super) fn refuse(topology: &Deployed, change: &str, next_step: &str) -> Answ
 
     let cause = format!("{} runs a Storm jar, and cannot {change}", topology.name());
     Err(Fault::new(tonic::Code::FailedPrecondition, codes::BAD_REQUEST, cause, next_step))
+}
+
+/// Refuses to move the executors of a jar whose spouts are running. A JVM that loses a task restarts, and would lose the
+/// tuples that reach it meanwhile.
+pub(super) fn require_pause(topology: &Deployed) -> Answer<()> {
+    if topology.lifecycle() != Lifecycle::Active {
+        return Ok(());
+    }
+
+    let next_step = "use `squall rebalance`, which pauses the spouts first; or deactivate the topology, wait for its message \
+                     timeout, and activate it after the rebalance";
+    refuse(topology, "be rebalanced while its spouts run", next_step)
 }

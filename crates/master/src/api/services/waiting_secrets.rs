@@ -14,7 +14,8 @@ use crate::pipelines::options::Options;
 pub(super) fn adopt(state: &State, old: &Deployed, new: Option<&Deployed>) -> Option<Command> {
     let mut steps = BTreeMap::new();
     for (secret, used) in state.secret_uses(old.name()) {
-        let needs_operator = used.stage == UseStage::Waiting && !old.can_restart() && !state.is_rollout_paused(secret);
+        let needs_operator =
+            used.stage == UseStage::Waiting && !old.restarts_for_secrets() && !state.is_rollout_paused(secret);
         let has_new_options = |new: &Deployed| {
             let before = Options::of(old);
             let after = Options::of(new);

@@ -122,12 +122,6 @@ impl Case {
         self.mistakes.push(Mistake { component, option, change, code: UNDONE, cause: cause.to_owned() });
     }
 
-    /// Adds a secret that the pipeline does not get, because a restart could lose rows.
-    fn withheld_secret(&mut self, component: &'static str, option: &'static str, wrong: &str) {
-        let change = Change::Secret(wrong.to_owned());
-        self.mistakes.push(Mistake { component, option, change, code: 0, cause: "squall restart".to_owned() });
-    }
-
     /// Keeps the mistakes with these names.
     fn only(mut self, names: &[&str]) -> Self {
         self.mistakes.retain(|mistake| names.contains(&mistake.name().as_str()));

@@ -209,10 +209,8 @@ pub fn web(site: &Site, server: &WebServer, kind: &'static str) -> Case {
         case.edit(component, "/url", format!("{scheme}://{address}/missing"), "404");
         if kind == "websocket" {
             case.edit(component, "/headers/Authorization", "Bearer wrong", "401");
-            case.withheld_secret(component, "/headers/Authorization", "Bearer wrong");
-        } else {
-            case.secret(component, "/headers/Authorization", "Bearer wrong", "401");
         }
+        case.secret(component, "/headers/Authorization", "Bearer wrong", "401");
     }
     case
 }

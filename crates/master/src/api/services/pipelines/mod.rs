@@ -3,6 +3,7 @@
 mod draft;
 mod runtimes;
 mod savepoint;
+mod sharing;
 
 use std::sync::Arc;
 
@@ -46,8 +47,11 @@ impl PipelinesService {
 
         for secret in draft.origin.secrets.iter().filter(|secret| state.secrets_of(name).all(|(it, _)| it != *secret)) {
             let cause = format!("secret {secret} is not set for {name}");
-            let verb = if state.secrets().contains_key(secret) { "grant" } else { "set" };
-            let next_step = format!("run `squall secrets {verb} {secret} --for {name}`");
+            let next_step = if state.secrets().contains_key(secret) {
+                format!("run `squall secrets grant {secret} --for {name}`")
+            } else {
+                format!("run `squall secrets set {secret} --for {name}`")
+            };
 
             // A new pipeline can wait for its secret, but an update would stop one that works.
             if draft.change.action() == Action::Update {
@@ -62,9 +66,11 @@ impl PipelinesService {
             let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
             draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
-            draft.change.warnings.extend(shared_targets(&state, &draft.change));
             draft.change.warnings.extend(unused_checkpoint(&state, &draft));
         }
+
+        let shared = sharing::check(&state, &draft)?;
+        draft.change.warnings.extend(shared);
         Ok(draft)
     }
 
@@ -129,18 +135,6 @@ impl PipelinesService {
         change.warnings.extend(submitted.warnings);
         Ok(v1::PipelineChange { version: submitted.version, applied: submitted.applied, ..change })
     }
-}
-
-/// Returns a warning for each target of a new pipeline that a running one already writes.
-fn shared_targets(state: &State, change: &v1::PipelineChange) -> Vec<String> {
-    let running = state.topologies().values().filter(|it| !it.is_finished());
-    let sources: Vec<_> = running.filter_map(|it| Some((it.name(), Source::of(&it.current().description)?))).collect();
-
-    let warning = |target: &String| {
-        let (other, _) = sources.iter().find(|(_, source)| source.targets.contains(target))?;
-        Some(format!("{other} already writes to {target}; if {} is a copy of it, rows arrive twice", change.name))
-    };
-    change.targets.iter().filter_map(warning).collect()
 }
 
 /// Returns a warning if a new pipeline starts empty, although a killed one of its name may have left totals behind.
