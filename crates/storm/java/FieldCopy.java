@@ -6,19 +6,32 @@ import com.esotericsoftware.kryo.Registration;
 import com.esotericsoftware.kryo.Serializer;
 import com.esotericsoftware.kryo.io.Input;
 import com.esotericsoftware.kryo.io.Output;
+import java.io.Serializable;
 import java.lang.reflect.Field;
+import java.math.BigDecimal;
+import java.math.BigInteger;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Date;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
+import java.util.LinkedList;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
 import org.objenesis.ObjenesisHelper;
 
 /** A Kryo that copies an object's fields, and needs neither a registration nor a constructor. */
 // Kryo's methods have raw types.
 @SuppressWarnings({"rawtypes", "unchecked"})
 final class FieldCopy extends Kryo {
+    /** Classes of the JDK that Kryo copies exactly. */
+    private static final Set<Class<?>> EXACT = Set.of(ArrayList.class, LinkedList.class, HashMap.class, TreeMap.class,
+            HashSet.class, LinkedHashSet.class, TreeSet.class, Date.class, BigDecimal.class, BigInteger.class, Class.class);
+
     private final Kryo stormKryo;
     private final JavaCopy javaCopy = new JavaCopy();
     private final ObjectSerializer objects = new ObjectSerializer();
@@ -32,7 +45,14 @@ final class FieldCopy extends Kryo {
     @Override
     public Serializer getDefaultSerializer(Class type) {
         boolean isSpecial = hasOwnSerializer(type) || Shape.of(type).isMoreThanCollection;
-        return isSpecial ? objects : super.getDefaultSerializer(type);
+        Serializer serializer = isSpecial ? objects : super.getDefaultSerializer(type);
+        return serializer != objects && mayLoseDetail(type) ? new JavaFirst(serializer) : serializer;
+    }
+
+    /** Kryo keeps only the main value of many classes of the JDK. For example, it rounds a `Timestamp` to milliseconds. */
+    private static boolean mayLoseDetail(Class<?> type) {
+        boolean isExact = EXACT.contains(type) || type.isArray() || Enum.class.isAssignableFrom(type);
+        return !isExact && Shape.isOfJdk(type) && Serializable.class.isAssignableFrom(type);
     }
 
     @Override
@@ -75,6 +95,33 @@ final class FieldCopy extends Kryo {
 
         String owner = registration.getSerializer().getClass().getPackageName();
         return !owner.startsWith(Kryo.class.getPackageName()) && !owner.startsWith("org.apache.storm.serialization");
+    }
+
+    /** Writes an object with Java serialization. If that refuses its contents, uses Kryo's serializer. */
+    private final class JavaFirst extends Serializer<Object> {
+        private final Serializer<Object> fallback;
+
+        JavaFirst(Serializer<Object> fallback) {
+            this.fallback = fallback;
+        }
+
+        @Override
+        public void write(Kryo kryo, Output output, Object value) {
+            int start = output.position();
+            try {
+                output.writeBoolean(true);
+                javaCopy.write(kryo, output, value);
+            } catch (RuntimeException e) {
+                output.setPosition(start);
+                output.writeBoolean(false);
+                fallback.write(kryo, output, value);
+            }
+        }
+
+        @Override
+        public Object read(Kryo kryo, Input input, Class type) {
+            return input.readBoolean() ? javaCopy.read(kryo, input, type) : fallback.read(kryo, input, type);
+        }
     }
 
     /** Writes an object with the topology's serializer, with Java serialization, or as its fields. */

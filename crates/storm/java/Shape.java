@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import org.apache.storm.utils.Utils;
 import org.objenesis.ObjenesisHelper;
 
 /** The facts about a class that decide how its objects can be copied. */
@@ -38,6 +39,8 @@ final class Shape {
     private final boolean hasTransient;
     /** Whether Java serialization skips a superclass that has state. */
     private final boolean skipsSuperclass;
+    /** Whether only the class's own methods for Java serialization can copy it. They may save its inherited state too. */
+    private final boolean needsHooks;
     /** An object whose inherited fields are as Java serialization would leave them. */
     private volatile Object blank;
 
@@ -68,8 +71,8 @@ final class Shape {
         isOpen = isReachable;
         hasTransient = anyTransient;
         serializesItself = isSerializable && (hasHooks || !isOpen);
-        // A class with hooks saves its inherited state itself, and is trusted if there is no other way.
-        skipsSuperclass = isSerializable && hasPlainSuperclass && !isOfJdk(type) && (!hasHooks || isAllInFields());
+        skipsSuperclass = isSerializable && hasPlainSuperclass && !isOfJdk(type);
+        needsHooks = hasHooks && !isAllInFields();
 
         // The views that libraries return have neither of these, and their elements are all that matters.
         boolean isOwnType = Modifier.isPublic(type.getModifiers()) || hasDefaultConstructor(type);
@@ -93,20 +96,31 @@ final class Shape {
         if (!skipsSuperclass) {
             return false;
         }
-        if (!isOpen) {
+        if (!isOpen && !needsHooks) {
             return true;
         }
 
         if (blank == null) {
             blank = ObjenesisHelper.newSerializableInstance(type.asSubclass(Serializable.class));
         }
+        List<Field> atRisk = new ArrayList<>();
         for (Field field : fields) {
             boolean isSkipped = !Serializable.class.isAssignableFrom(field.getDeclaringClass());
-            if (isSkipped && !Objects.deepEquals(get(field, value), get(field, blank))) {
-                return true;
+            if (isSkipped && !isBlank(field, value)) {
+                atRisk.add(field);
             }
         }
-        return false;
+        if (atRisk.isEmpty() || !needsHooks) {
+            return !atRisk.isEmpty();
+        }
+
+        // Only a copy shows what the hooks do.
+        Object copy = Utils.javaDeserialize(Utils.javaSerialize(value), Object.class);
+        return type.isInstance(copy) && atRisk.stream().anyMatch(field -> isBlank(field, copy));
+    }
+
+    private boolean isBlank(Field field, Object owner) {
+        return Objects.deepEquals(get(field, owner), get(field, blank));
     }
 
     /** Reads an accessible field. */

@@ -1,7 +1,7 @@
 //! The kinds of problems that keep a task from working. A cluster's decisions read these, and never a message.
 
+use core::net::IpAddr;
 use std::fmt;
-use std::net::IpAddr;
 
 /// The kind of a task's problem, which decides how a cluster responds to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

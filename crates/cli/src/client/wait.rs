@@ -96,7 +96,7 @@ pub async fn placed(
 pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     let began = Instant::now();
     let rebuilt = AtomicU64::new(0);
-    let warnings = Mutex::new(Vec::new());
+    let unproven = Mutex::new(Vec::new());
     wait_for_conditions(session, args, name, |topology| {
         // A rollback ends a rebuild with a further version, which would otherwise look like a success.
         let current = topology.summary.as_ref().map_or(0, |summary| summary.version);
@@ -112,33 +112,18 @@ pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version
         let is_early = began.elapsed() < EARLY || !topology.unapplied.is_empty();
         let failure = || not_working(name, topology).map(|it| Unmet { achievable: it.achievable || is_early, ..it });
 
-        *lock(&warnings) = doubts(name, topology);
+        lock(&unproven).clone_from(&topology.unproven);
         not_upgraded(name, topology, version).or_else(failure)
     })
     .await?;
 
-    for warning in lock(&warnings).iter() {
-        eprintln!("warning: {warning}");
+    for component in lock(&unproven).iter() {
+        eprintln!(
+            "warning: {component} of {name} is unproven, because it has had no row; the change is undone if its first \
+             row is refused during standby"
+        );
     }
     Ok(())
-}
-
-/// Describes the components that may not work, although nothing needs an operator yet.
-fn doubts(name: &str, topology: &v1::Topology) -> Vec<String> {
-    let mut doubts = Vec::new();
-    for component in &topology.unproven {
-        doubts.push(format!(
-            "{component} of {name} is unproven, because it has had no row; the change is undone if its first row is \
-             refused during standby"
-        ));
-    }
-
-    for concern in &topology.concerns {
-        if concern.code == codes::COMPONENT_PROBLEM.to_string() {
-            doubts.push(format!("in {name}, {}", concern.cause));
-        }
-    }
-    doubts
 }
 
 fn not_working(name: &str, topology: &v1::Topology) -> Option<Unmet> {

@@ -122,7 +122,9 @@ fn an_edit_that_does_not_work_is_undone_but_an_outage_does_not_undo_one() {
         "a.toml",
         r#"sink.lost = { type = "postgres", input = "rows", url = { secret = "db" }, table = "missing" }"#,
     );
+    shop.site.append("a.toml", "\ndeploy.keep_old = \"1ms\"");
     shop.site.run("apply a.toml --ignore-failures").expect(4, "is deployed, but does not work");
+    shop.site.until("describe a", |it| it["upgrade"].is_null());
     shop.site.run("rebalance a --evenly --wait").expect(4, "does not work");
 }
 
@@ -154,7 +156,7 @@ sink.out = {{ type = "file", input = "rows", path = "first.jsonl" }}
         redis.address()
     );
     site.write("first.toml", &file);
-    site.run("apply first.toml").expect(0, "rows has a problem");
+    site.run("apply first.toml").expect(0, "has a problem");
 
     site.write("copy.toml", &file.replace("first", "copy"));
     site.run("apply copy.toml").expect(1, "SQ5047");

@@ -2,7 +2,7 @@
 //!
 //! Java components divide their work by task ID, and keep their state on the heap, where it cannot move.
 
-use squall_control::{Deployed, Lifecycle};
+use squall_control::{Deployed, Lifecycle, Rebalance};
 use squall_types::codes;
 use squall_types::topology::settings::STORM_JAR;
 
@@ -25,8 +25,11 @@ pub(super) fn refuse(topology: &Deployed, change: &str, next_step: &str) -> Answ
 
 /// Refuses to move the executors of a jar whose spouts are running. A JVM that loses a task restarts, and would lose the
 /// tuples that reach it meanwhile.
-pub(super) fn require_pause(topology: &Deployed) -> Answer<()> {
-    if topology.lifecycle() != Lifecycle::Active {
+pub(super) fn require_pause(topology: &Deployed, rebalance: &Rebalance) -> Answer<()> {
+    // A mistyped component has a refusal of its own.
+    let components = topology.shape().checked().components();
+    let is_valid = rebalance.parallelism.keys().all(|name| components.iter().any(|it| it.id == *name));
+    if topology.lifecycle() != Lifecycle::Active || !is_valid {
         return Ok(());
     }
 

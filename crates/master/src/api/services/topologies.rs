@@ -372,7 +372,7 @@ impl Topologies for TopologiesService {
         let rebalance = read::rebalance(request)?;
         let name = rebalance.name.clone();
         let grown = rebalance::with_enough_tasks(&self.0.read(), &rebalance)?;
-        self.0.read().topology(&name).map(super::storm_jar::require_pause).transpose()?;
+        self.0.read().topology(&name).map(|it| super::storm_jar::require_pause(it, &rebalance)).transpose()?;
 
         let autoscaling_paused = self.0.read().overrules_autoscaling(&rebalance);
         let outcome = match grown {

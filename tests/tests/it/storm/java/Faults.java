@@ -36,7 +36,13 @@ public final class Faults {
                 Runtime.getRuntime().addShutdownHook(new Thread(() -> System.err.println("an unrelated last line")));
                 throw new IllegalStateException("no such customer");
             }
-            case "uncopyable" -> bolt.out.emit(new Values(new Samples.Batch(7)));
+            case "uncopyable" -> {
+                try {
+                    bolt.out.emit(new Values(new Samples.Forgetful(7)));
+                } catch (IllegalArgumentException expected) {
+                    bolt.out.emit(new Values(new Samples.Batch(7)));
+                }
+            }
             case "forget" -> bolt.record(System.getProperty("greeting"));
             case "leak" -> {
                 while (true) {

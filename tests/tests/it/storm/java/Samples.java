@@ -1,7 +1,13 @@
+import java.io.IOException;
+import java.io.ObjectInputStream;
+import java.io.ObjectOutputStream;
 import java.io.Serializable;
+import java.sql.Timestamp;
 import java.util.AbstractList;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
+import java.util.Locale;
 import java.util.UUID;
 import java.util.function.Supplier;
 import org.json.JSONObject;
@@ -28,7 +34,41 @@ final class Samples {
         };
 
         Order order = new Order(new UUID(1, 2), Priority.HIGH);
-        return List.of(child, new ArrayList<>(List.of(child)), nulls, order, Priority.HIGH, new Page(7, List.of(order)));
+        Hooked hooked = new Hooked();
+        hooked.inherited = 7;
+        return List.of(child, new ArrayList<>(List.of(child)), nulls, order, Priority.HIGH, new Page(7, List.of(order)),
+                new Details(), hooked);
+    }
+
+    static final class Details {
+        private final Timestamp time = Timestamp.valueOf("2026-01-01 10:00:00.123456");
+        private final Locale locale = Locale.forLanguageTag("sr-Latn-RS");
+        private final List<Order> orders = Arrays.asList(new Order(new UUID(3, 4), Priority.HIGH));
+
+        @Override
+        public String toString() {
+            return time + " " + locale.toLanguageTag() + " " + orders;
+        }
+    }
+
+    static final class Hooked extends Parent implements Serializable {
+        private static final long serialVersionUID = 1;
+
+        private transient String label = "hooked ";
+
+        private void writeObject(ObjectOutputStream out) throws IOException {
+            out.writeInt(inherited);
+        }
+
+        private void readObject(ObjectInputStream in) throws IOException {
+            inherited = in.readInt();
+            label = "hooked ";
+        }
+
+        @Override
+        public String toString() {
+            return label + inherited;
+        }
     }
 
     static class Parent {
@@ -97,6 +137,21 @@ final class Samples {
         @Override
         public String toString() {
             return "page " + number + orders;
+        }
+    }
+
+    /** Has no faithful copy: its hook does not restore the inherited field, and a copy of the fields lacks the label. */
+    static final class Forgetful extends Parent implements Serializable {
+        private static final long serialVersionUID = 1;
+
+        private transient String label = "forgetful";
+
+        Forgetful(int number) {
+            inherited = number;
+        }
+
+        private void readObject(ObjectInputStream in) {
+            label = "forgetful";
         }
     }
 
