@@ -143,6 +143,14 @@ impl Generations {
     }
 
     pub(super) fn stats(&self) -> v1::SlotStats {
-        v1::SlotStats { checkpoints: self.status.borrow().stats(), ..self.member.totals.read() }
+        let mut stats = self.member.totals.read();
+
+        // Tasks that only test a restore, or are being dropped, report no problem. That must not pass for having opened.
+        if self.member.progress() == Progress::Starting {
+            for component in &mut stats.components {
+                component.stopped = true;
+            }
+        }
+        v1::SlotStats { checkpoints: self.status.borrow().stats(), ..stats }
     }
 }
