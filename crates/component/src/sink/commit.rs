@@ -42,7 +42,8 @@ impl Driver {
         result: Option<CompleteResult>,
         open: &mut Open,
     ) -> Result<bool, Stopped> {
-        let (began, mut rejects) = (Instant::now(), Rejects::default());
+        let began = Instant::now();
+        let mut rejects = Rejects::default();
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
 
         result.iter().cloned().for_each(|result| sink.expect_complete(result));

@@ -22,7 +22,7 @@ use super::reconcile::REPORT_EVERY;
 /// one batch, because encoding and committing a part needs several times its size in memory.
 const BATCHES_BEFORE_PARTS: usize = 3;
 
-/// What a task does once a checkpoint is durable or its slot closes.
+/// A task's action once a checkpoint is durable or its slot closes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Release<T> {
     /// Commit the output of this checkpoint.

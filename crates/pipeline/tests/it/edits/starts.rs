@@ -51,8 +51,8 @@ fn an_initial_option_has_no_effect_until_the_source_starts_anew() {
         assert!(is_pending(&review(edited.plan(), &plan(source, option), Choices::default()).unwrap()));
         assert!(!is_pending(&review(edited.plan(), &plan(source, ""), Choices::default()).unwrap()));
 
-        let anew = plan(&source.replace("first", "second"), option);
-        assert!(!is_pending(&review(edited.plan(), &anew, reset).unwrap()), "{source} {option}");
+        let moved = plan(&source.replace("first", "second"), option);
+        assert!(!is_pending(&review(edited.plan(), &moved, reset).unwrap()), "{source} {option}");
     }
 
     assert!(!is_pending(&review(&plan(KAFKA, ""), &plan(KAFKA, "start = 'earliest'"), Choices::default()).unwrap()));

@@ -274,7 +274,8 @@ impl<'a> Running<'a> {
     }
 
     fn survive(&mut self, mistake: &Mistake) {
-        let (site, case) = (self.site, self.case);
+        let site = self.site;
+        let case = self.case;
         let name = format!("{}: {}", case.name, mistake.name());
         eprintln!("breaking {name}");
 
