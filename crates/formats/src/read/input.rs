@@ -40,6 +40,8 @@ enum Stage {
 /// A byte stream that may grow after it has reported its end.
 pub(crate) struct Input {
     stream: Stream,
+    /// `None` if `stream` is UTF-8, or binary.
+    transcoder: Option<Transcoder>,
     /// The file, while `stream` returns its bytes unchanged.
     seekable: Option<Arc<File>>,
     stage: Stage,
@@ -55,7 +57,7 @@ impl Input {
         encoding: Option<&'static Encoding>,
         format: Format,
     ) -> Self {
-        Self { stream, seekable, stage: Stage::Compression, head: Vec::new(), encoding, format }
+        Self { stream, transcoder: None, seekable, stage: Stage::Compression, head: Vec::new(), encoding, format }
     }
 
     /// Reads once. With `follow`, returns 0 while the first bytes are too few to identify the content.
@@ -71,7 +73,11 @@ impl Input {
             }
             self.add_layer()?;
         }
-        retry(&mut self.stream, buffer)
+
+        match &mut self.transcoder {
+            Some(transcoder) => transcoder.read(&mut self.stream, buffer, follow),
+            None => retry(&mut self.stream, buffer),
+        }
     }
 
     /// Returns `true` if the first bytes are held back, because they are too few to identify the content.
@@ -93,10 +99,9 @@ impl Input {
         }
         let (stream, unchanged): (Stream, bool) = if self.stage == Stage::Encoding {
             let marked = Encoding::for_bom(&head).map(|(encoding, _)| encoding);
-            match marked.or(self.encoding).filter(|&it| is_text && it != encoding_rs::UTF_8) {
-                Some(encoding) => (Box::new(Transcoder::new(Box::new(rest), encoding)), false),
-                None => (Box::new(rest), true),
-            }
+            let encoding = marked.or(self.encoding).filter(|&it| is_text && it != encoding_rs::UTF_8);
+            self.transcoder = encoding.map(Transcoder::new);
+            (Box::new(rest), encoding.is_none())
         } else if starts(GZIP) {
             (Box::new(flate2::read::MultiGzDecoder::new(rest)), false)
         } else if starts(ZSTD) || starts(PZSTD) {
@@ -119,8 +124,18 @@ impl Input {
         if let Some(mut file) = self.seekable.clone() {
             file.seek(SeekFrom::Start(to))?;
             self.stream = Box::new(file);
-        } else if io::copy(&mut self.stream.by_ref().take(to - from), &mut io::sink())? < to - from {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the input ends before the saved position"));
+            return Ok(());
+        }
+
+        let mut skipped = vec![0; 64 << 10];
+        let mut left = to - from;
+        while left > 0 {
+            let length = left.min(skipped.len() as u64) as usize;
+            let count = self.read(&mut skipped[..length], false)?;
+            if count == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the input ends before the saved position"));
+            }
+            left -= count as u64;
         }
         Ok(())
     }
@@ -152,41 +167,51 @@ fn retry(stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {
 
 /// Converts a stream to UTF-8. A malformed sequence becomes the byte 0xFF, so that its record is rejected.
 struct Transcoder {
-    stream: Stream,
     decoder: encoding_rs::Decoder,
     input: Vec<u8>,
     output: io::Cursor<Vec<u8>>,
+    /// Whether the decoder has been told of the end. It cannot be used after that.
+    has_ended: bool,
 }
 
 impl Transcoder {
-    fn new(stream: Stream, encoding: &'static Encoding) -> Self {
+    fn new(encoding: &'static Encoding) -> Self {
         let decoder = encoding.new_decoder_with_bom_removal();
-        Self { stream, decoder, input: vec![0; 64 << 10], output: io::Cursor::default() }
+        Self { decoder, input: vec![0; 64 << 10], output: io::Cursor::default(), has_ended: false }
     }
-}
 
-impl Read for Transcoder {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.output.position() == self.output.get_ref().len() as u64 {
-            let count = self.stream.read(&mut self.input)?;
-            if count == 0 {
-                return Ok(0);
+    /// Reads once. Without `follow`, half a character at the end of the stream is malformed.
+    fn read(&mut self, stream: &mut Stream, buffer: &mut [u8], follow: bool) -> io::Result<usize> {
+        while !self.has_ended && self.output.position() == self.output.get_ref().len() as u64 {
+            let count = retry(stream, &mut self.input)?;
+            if count == 0 && follow {
+                break;
             }
-            self.output.set_position(0);
-            let (mut input, output) = (&self.input[..count], self.output.get_mut());
-            output.clear();
-            let mut piece = [0; 4096];
-            loop {
-                let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(input, &mut piece, false);
-                output.extend_from_slice(&piece[..written]);
-                input = &input[read..];
-                match result {
-                    DecoderResult::InputEmpty => break,
-                    DecoderResult::OutputFull => {}
-                    DecoderResult::Malformed(..) => output.push(0xFF),
-                }
-            }
+            self.has_ended = count == 0;
+            self.decode(count);
         }
         self.output.read(buffer)
+    }
+
+    /// Replaces the output with the text of the first `count` bytes of the input.
+    fn decode(&mut self, count: usize) {
+        self.output.set_position(0);
+        let output = self.output.get_mut();
+        output.clear();
+
+        let mut input = &self.input[..count];
+        let mut piece = [0; 4096];
+        loop {
+            let (result, read, written) =
+                self.decoder.decode_to_utf8_without_replacement(input, &mut piece, self.has_ended);
+            output.extend_from_slice(&piece[..written]);
+            input = &input[read..];
+
+            match result {
+                DecoderResult::InputEmpty => break,
+                DecoderResult::OutputFull => {}
+                DecoderResult::Malformed(..) => output.push(0xFF),
+            }
+        }
     }
 }

@@ -50,6 +50,16 @@ fn assert_clean(options: Json, input: impl AsRef<[u8]>) {
 }
 
 #[test]
+fn half_a_character_at_the_end_rejects_the_last_record() {
+    let mut input = utf16("id,user_name\n1,Zoë\n2,Zoë", u16::to_le_bytes);
+    input.pop();
+
+    let batch = read(people("csv"), &input);
+    assert_eq!(rows(&batch), ROWS[..1]);
+    assert_eq!(batch.rejected().len(), 1);
+}
+
+#[test]
 fn encodings_line_endings_and_compression_give_the_same_rows() {
     saved(JSON).iter().for_each(|input| assert_clean(people("json"), input));
     saved(CSV).iter().for_each(|input| assert_clean(people("csv"), input));
