@@ -135,11 +135,13 @@ pub(crate) struct Task {
     /// `None` outside a cluster.
     pub ownership: Option<Ownership>,
     pub has_event_time: bool,
+    pub has_checkpoints: bool,
     /// Whether an earlier session of this run has connected.
     pub has_connected: AtomicBool,
     pub(super) cursor: Mutex<Json>,
     pub clock: Clock,
     pub logger: Logger,
+    pub health: HealthReporter,
     pub(super) losses: Losses,
     /// Watches the requests of [`Session::read`].
     pub watch: Watch,

@@ -102,10 +102,12 @@ impl<S: Session> Source for BrokerSource<S> {
             tasks: splits,
             ownership: Ownership::new(context.fencing(), context.stored_name(), context.task_index()),
             has_event_time: self.has_event_time,
+            has_checkpoints: context.has_checkpoints(),
             has_connected: false.into(),
             cursor: Default::default(),
             clock: context.clock(),
             logger: context.logger(),
+            health: context.health(),
             losses: Losses::new(S::on_loss(&self.options), context),
             watch: new_watch(),
         };

@@ -62,6 +62,10 @@ struct Cursor {
     /// The redeliveries that the task has received since `progress`.
     #[serde(default)]
     repeats: u64,
+    /// Whether no message after `settled` is acknowledged until a later position is saved. Such a message is then lost
+    /// if it is gone, even from a stream that removes acknowledged messages.
+    #[serde(default)]
+    covers_acks: bool,
 }
 
 /// The state of the server at one check.
@@ -129,6 +133,7 @@ async fn get_or_create_consumer(
         (options.stream.as_deref().unwrap_or_default(), options.consumer.as_deref().unwrap_or_default());
     let config = Config {
         durable_name: Some(name.to_owned()),
+        description: Some(Note::first_description()),
         filter_subject: options.subject.clone().unwrap_or_default(),
         deliver_policy,
         ack_policy: AckPolicy::Explicit,
@@ -183,6 +188,11 @@ fn progress_of(info: &Info) -> Progress {
     Progress { sequence: delivered.stream_sequence, deliveries: delivered.consumer_sequence, pending: info.num_pending }
 }
 
+/// Returns `true` if only this task acknowledges messages, and only once a position after them is durable.
+const fn saves_before_acks(task: &Task) -> bool {
+    task.has_checkpoints && task.tasks == 1
+}
+
 fn replaced(name: &str) -> String {
     format!("the consumer {name} or its stream was deleted, so its unread messages may be lost")
 }
@@ -224,12 +234,16 @@ impl Puller {
         let state = stream.map(|stream| StreamState {
             removed: stream.state.first_sequence.saturating_sub(1),
             last: stream.state.last_sequence,
-            removes_acked: limits.is_some(),
             may_discard,
         });
         let is_filtered = self.is_filtered;
         let observation =
             Observation { stream: state, consumer: progress_of(&info), is_filtered, is_shared: task.tasks > 1 };
+
+        // A recovery counts the messages that return, so it needs no such promise from the position.
+        let is_first_check = self.unacked.borrow().is_none();
+        let covers_acks = self.cursor(task).is_some_and(|cursor| cursor.covers_acks);
+        let knows_acks = saves_before_acks(task) && (covers_acks || !is_first_check);
 
         let earlier = earlier.as_ref().unwrap_or(&info);
         let acks = Acks {
@@ -238,7 +252,8 @@ impl Puller {
             unacked: earlier.num_ack_pending as u64,
             is_filtered,
             removed: state.map(|state| state.removed),
-            may_discard,
+            may_discard: may_discard || knows_acks,
+            max_deliveries: u64::try_from(info.config.max_deliver).ok().filter(|it| *it > 0),
         };
 
         // The configuration, and the note with it, may have been copied from another consumer.
@@ -251,7 +266,7 @@ impl Puller {
         let Snapshot { observation, note, .. } = self.check_losses(task).await?;
 
         let is_first = note.is_some_and(|note| note.progress.deliveries == observation.consumer.deliveries);
-        if observation.is_shared && is_first {
+        if observation.is_shared && is_first && observation.consumer.deliveries > 0 {
             self.hold.set(self.hold.get().max(Some(Instant::now() + START_PAUSE)));
         }
 
@@ -293,6 +308,7 @@ impl Puller {
             settled: unacked.as_ref().map(Unacked::settled),
             oldest: earlier.or(snapshot.oldest),
             repeats: self.repeats.borrow().unchecked(),
+            covers_acks: saves_before_acks(task) && !is_recovering,
         });
         Ok(snapshot)
     }
@@ -383,6 +399,7 @@ impl Puller {
         if let Some(unacked) = &mut *self.unacked.borrow_mut() {
             unacked.end_pull();
             cursor.settled = Some(unacked.settled());
+            cursor.covers_acks = saves_before_acks(task) && !unacked.is_recovering();
         }
         cursor.newest = cursor.newest.max(newest);
         cursor.repeats = self.repeats.borrow().unchecked();
@@ -498,6 +515,7 @@ impl Session for Puller {
                 progress: progress_of(consumer.cached_info()),
                 settled: None,
                 repeats: 0,
+                covers_acks: false,
                 ..cursor
             });
         }
@@ -569,15 +587,14 @@ impl Session for Puller {
         let deliveries = unprocessed.iter().filter_map(|reply| Delivery::parse(reply));
         let sequences: BTreeSet<u64> = deliveries.map(|delivery| delivery.sequence).collect();
         let count = sequences.range(..=gone).count() as u64;
-        if acks.may_discard {
-            Box::pin(self.report(task, Lost::default(), Lost { at_least: count, at_most: count })).await?;
-        }
 
-        // The position of a single task that has lost nothing tells as much as a note.
-        if let Some(unacked) = &*self.unacked.borrow()
-            && (observation.is_shared || self.has_lost.get())
-        {
-            let reported = if acks.may_discard { gone + 1 } else { 0 };
+        // In a work queue, another task may have acknowledged a message whose lease had ended.
+        let lost = Lost { at_least: if acks.may_discard { count } else { 0 }, at_most: count };
+        Box::pin(self.report(task, Lost::default(), lost)).await?;
+
+        // The next run may have no position, and would then take the note of an earlier one for the sign of a crash.
+        if let Some(unacked) = &*self.unacked.borrow() {
+            let reported = gone + 1;
             let handed_back = sequences.range(reported..).next().map_or(u64::MAX, |first| first.saturating_sub(1));
             let settled = unacked.settled_at_stop(&acks).min(handed_back);
             self.note.set(Some(Note { progress: observation.progress(), settled }));

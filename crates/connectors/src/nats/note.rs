@@ -27,6 +27,15 @@ pub(super) struct Note {
 }
 
 impl Note {
+    /// Returns the description of a new consumer. It covers the time until a task has saved a position.
+    pub(super) fn first_description() -> String {
+        Self { progress: Progress { sequence: 0, deliveries: 0, pending: 0 }, settled: 0 }.description()
+    }
+
+    fn description(self) -> String {
+        format!("{PREFIX}{}", json!(self))
+    }
+
     pub(super) fn parse(description: &str) -> Option<Self> {
         serde_json::from_str(description.strip_prefix(PREFIX)?).ok()
     }
@@ -42,7 +51,7 @@ impl Note {
             None if description.is_empty() || (description == FAILED && has_skipped) => self,
             None => return None,
         };
-        Some(format!("{PREFIX}{}", json!(note))).filter(|new| new != description)
+        Some(note.description()).filter(|new| new != description)
     }
 
     /// Stores the note. `has_skipped` tells that the task has skipped a loss.

@@ -22,9 +22,7 @@ pub(super) struct StreamState {
     pub removed: u64,
     /// The stream's last sequence.
     pub last: u64,
-    /// Whether an acknowledgement removes a message, as in a work queue or an interest stream.
-    pub removes_acked: bool,
-    /// Whether anything but an acknowledgement may have removed a message.
+    /// Whether a limit may have removed a message. In a work queue or an interest stream, acknowledgements do too.
     pub may_discard: bool,
 }
 
@@ -108,25 +106,26 @@ impl Observation {
 
     fn undelivered_since(&self, before: Progress, repeats: u64) -> Lost {
         let now = self.consumer;
-        let StreamState { removed, removes_acked, .. } = self.stream.unwrap_or_default();
+        let StreamState { removed, may_discard, .. } = self.stream.unwrap_or_default();
         // Without the state of the stream, any message that the consumer has skipped may have expired.
         let passed = if self.stream.is_some() { removed.saturating_sub(before.sequence) } else { u64::MAX };
         // The server is going to skip these, and it may have skipped others already.
         let ahead = removed.saturating_sub(now.sequence.max(before.sequence));
         let deliveries = now.deliveries.saturating_sub(before.deliveries + repeats);
 
+        let advance = now.sequence.max(removed).saturating_sub(before.sequence);
+        let skipped = advance.saturating_sub(deliveries).min(passed).max(ahead);
+
         // Before its first delivery, a consumer's sequence need not show where the stream starts.
         let lacks_start = self.stream.is_none() && before.deliveries == 0;
         if self.is_filtered || lacks_start {
+            // New messages hide as many lost ones from this count.
             let vanished = before.pending.saturating_sub(now.pending + deliveries).min(passed);
             // The acknowledgements of other consumers may have removed the messages outside the filter.
-            let at_most = if removes_acked { vanished } else { vanished.max(ahead) };
+            let at_most = if may_discard { vanished.max(skipped) } else { vanished };
             return Lost { at_least: vanished, at_most };
         }
-
-        let advance = now.sequence.max(removed).saturating_sub(before.sequence);
-        let count = advance.saturating_sub(deliveries).min(passed).max(ahead);
-        Lost { at_least: count, at_most: count }
+        Lost { at_least: skipped, at_most: skipped }
     }
 }
 
@@ -182,7 +181,7 @@ mod tests {
     use super::*;
 
     fn observe(removed: u64, [sequence, deliveries, pending]: [u64; 3], is_filtered: bool) -> Observation {
-        let stream = Some(StreamState { removed, last: 600, removes_acked: false, may_discard: true });
+        let stream = Some(StreamState { removed, last: 600, may_discard: true });
         Observation { stream, consumer: Progress { sequence, deliveries, pending }, is_filtered, is_shared: false }
     }
 
@@ -202,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_filtered_consumer_of_a_work_queue_loses_only_the_messages_that_it_was_waiting_for() {
-        let stream = Some(StreamState { removed: 500, last: 600, removes_acked: true, may_discard: false });
+        let stream = Some(StreamState { removed: 500, last: 600, may_discard: false });
         let before = observe(0, [100, 10, 50], true).progress();
 
         for (pending, lost) in [(50, 0), (10, 40)] {
@@ -271,7 +270,11 @@ mod tests {
     fn a_filter_makes_the_count_uncertain_but_its_gaps_are_no_loss() {
         let before = observe(0, [100, 10, 50], true).progress();
         assert_eq!(observe(500, [100, 10, 10], true).lost_since(before, 0), Lost { at_least: 40, at_most: 400 });
-        assert_eq!(observe(500, [590, 60, 0], true).lost_since(before, 0), Lost::default());
+        assert_eq!(observe(100, [590, 60, 0], true).lost_since(before, 0), Lost::default());
+
+        // As many messages have arrived as were removed, and the server has already skipped those.
+        assert_eq!(observe(500, [590, 60, 0], true).lost_since(before, 0), Lost { at_least: 0, at_most: 400 });
+
         let idle = observe(0, [100, 10, 0], true).progress();
         assert_eq!(observe(500, [100, 10, 0], true).lost_since(idle, 0), Lost::default());
     }

@@ -26,6 +26,27 @@ pub(super) struct Settled {
 }
 
 impl Settled {
+    /// Returns the start of a task that has no saved position.
+    fn without_position(note: Option<Note>, is_shared: bool, acks: &Acks) -> Self {
+        let Progress { sequence, deliveries, .. } = acks.consumer;
+        let all = Self { sequence, delivery: deliveries };
+
+        // Nothing tells the messages of a dead task from those of running ones.
+        if is_shared && acks.unacked > 0 {
+            return all;
+        }
+
+        // A task acknowledges in order, so a floor above the removed messages shows that those were processed.
+        if let Some(note) = note
+            && acks.removed >= Some(acks.floor)
+        {
+            let since_note = deliveries.saturating_sub(note.progress.deliveries);
+            return Self { sequence: sequence.saturating_sub(since_note), delivery: note.progress.deliveries };
+        }
+
+        if acks.unacked == 0 { all } else { Self { sequence: acks.floor, delivery: 0 } }
+    }
+
     fn advance(&mut self, sequence: u64, delivery: u64) {
         self.sequence = self.sequence.max(sequence);
         self.delivery = self.delivery.max(delivery);
@@ -42,8 +63,10 @@ pub(super) struct Acks {
     pub is_filtered: bool,
     /// The stream has removed all sequences up to this one. `None` if the user may not see it.
     pub removed: Option<u64>,
-    /// Whether anything but an acknowledgement may have removed a message.
+    /// Whether a message after the position may be gone without an acknowledgement.
     pub may_discard: bool,
+    /// The consumer's `max_deliver`, after which the server gives up on a message.
+    pub max_deliveries: Option<u64>,
 }
 
 impl Acks {
@@ -53,6 +76,13 @@ impl Acks {
             return 0;
         }
         self.removed.unwrap_or(self.floor).min(end).saturating_sub(start)
+    }
+
+    /// Returns `true` if a message after `settled` may have had its last delivery.
+    fn may_have_given_up(&self, settled: Settled) -> bool {
+        let deliveries = self.consumer.deliveries.saturating_sub(settled.delivery);
+        let messages = if self.is_filtered { 1 } else { self.consumer.sequence.saturating_sub(settled.sequence) };
+        self.max_deliveries.is_some_and(|max| deliveries.saturating_sub(messages) + 1 >= max)
     }
 }
 
@@ -86,12 +116,7 @@ impl Unacked {
     /// Starts a session. Also returns the number of messages that may have been lost since `saved`.
     pub(super) fn start(saved: Option<Settled>, note: Option<Note>, is_shared: bool, acks: &Acks) -> (Self, u64) {
         let Progress { sequence: end, deliveries, .. } = acks.consumer;
-        let mut settled = match saved {
-            Some(saved) => saved,
-            // Without a position, nothing tells the messages of a dead task from those of running ones.
-            None if is_shared || acks.unacked == 0 => Settled { sequence: end, delivery: deliveries },
-            None => Settled { sequence: acks.floor, delivery: 0 },
-        };
+        let mut settled = saved.unwrap_or_else(|| Settled::without_position(note, is_shared, acks));
         settled.advance(note.map_or(0, |note| note.settled), 0);
 
         let mut lost = 0;
@@ -103,6 +128,9 @@ impl Unacked {
             let has_forgotten = !is_shared && !acks.is_filtered && acks.unacked == 0 && acks.floor < end;
             if has_forgotten {
                 lost += end.saturating_sub(acks.floor.max(settled.sequence + lost));
+            }
+            if acks.may_have_given_up(settled) {
+                lost = end - settled.sequence;
             }
 
             settled.advance(acks.floor.max(settled.sequence + lost), 0);
@@ -223,7 +251,15 @@ mod tests {
     /// Observes a consumer that has delivered 110 messages.
     fn acks(floor: u64, removed: u64) -> Acks {
         let consumer = Progress { sequence: 110, deliveries: 110, pending: 0 };
-        Acks { consumer, floor, unacked: 110 - floor, is_filtered: false, removed: Some(removed), may_discard: true }
+        Acks {
+            consumer,
+            floor,
+            unacked: 110 - floor,
+            is_filtered: false,
+            removed: Some(removed),
+            may_discard: true,
+            max_deliveries: None,
+        }
     }
 
     fn redeliver(unacked: &mut Unacked, sequences: std::ops::RangeInclusive<u64>) {
@@ -243,6 +279,8 @@ mod tests {
             ("other tasks have stopped", Some(note), acks(110, 110), 0),
             ("removed by acknowledgements", None, Acks { may_discard: false, ..acks(110, 110) }, 0),
             ("the stream is hidden", None, Acks { removed: None, ..acks(104, 0) }, 4),
+            ("delivered for the last time", None, Acks { max_deliveries: Some(1), ..acks(100, 0) }, 10),
+            ("a delivery is left", None, Acks { max_deliveries: Some(2), ..acks(100, 0) }, 0),
             ("forgotten", None, Acks { unacked: 0, ..acks(100, 100) }, 10),
         ] {
             assert_eq!(Unacked::start(SAVED, note, false, &acks).1, lost, "{name}");

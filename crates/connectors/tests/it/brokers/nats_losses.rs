@@ -23,6 +23,9 @@ fn every_loss_is_reported_once() {
         messages_that_are_discarded_while_a_killed_task_has_them,
         messages_that_are_discarded_before_their_redelivery,
         messages_that_expire_in_a_work_queue,
+        a_purge_of_the_messages_that_a_task_has_from_a_work_queue,
+        messages_that_are_discarded_before_a_first_position,
+        messages_that_have_had_their_last_delivery,
         a_loss_just_before_a_stop,
     );
 }
@@ -33,6 +36,7 @@ fn no_loss_is_reported_without_one() {
         tasks_that_keep_up_with_a_capped_stream,
         redelivered_messages_that_are_then_discarded,
         a_kill_with_a_work_queue,
+        kills_with_a_work_queue_and_checkpoints,
     );
 }
 
@@ -179,6 +183,57 @@ fn messages_that_expire_in_a_work_queue(broker: &Broker) {
     assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
 }
 
+fn a_purge_of_the_messages_that_a_task_has_from_a_work_queue(broker: &Broker) {
+    configure_work_queue(broker, "purged", 0, false);
+    publish(broker, "purged", &id_lines(0..3));
+    let mut job = reader(source(broker, "purged"), json!({ "ack_wait": "2s" }));
+    job.spec.checkpoints = true;
+    job.spec.durable = true;
+    job.start();
+    wait_for_ids(&job, 0..3);
+    job.stop();
+
+    // This client stands for a task that dies before its first checkpoint.
+    publish(broker, "purged", &id_lines(3..6));
+    with_client(broker, async |_, context| {
+        let stream = context.get_stream("purged").await.unwrap();
+        let consumer = stream.get_consumer::<pull::Config>("squall").await.unwrap();
+        assert_eq!(consumer.batch().max_messages(3).messages().await.unwrap().count().await, 3);
+        stream.purge().await.unwrap();
+    });
+
+    job.spec.source["on_loss"] = "fail".into();
+    let error = job.run().unwrap_err();
+    assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
+/// Returns a job without saved positions that was killed while it had all three messages of its stream.
+fn killed_without_a_position(broker: &Broker, stream: &str, mut job: Job) -> Job {
+    job.spec.gated = true;
+    job.start();
+    job.wait_until("the deliveries", |job| job.metric("failed") > Some(0) && unacked(broker, stream) == 3);
+    kill(job)
+}
+
+fn messages_that_are_discarded_before_a_first_position(broker: &Broker) {
+    let job = stream_reader(broker, "unsaved", 0..3, json!({}));
+    let mut job = killed_without_a_position(broker, "unsaved", job);
+
+    publish(broker, "unsaved", &id_lines([3]));
+    trim(broker, "unsaved", 1);
+    let error = job.run().unwrap_err();
+    assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
+fn messages_that_have_had_their_last_delivery(broker: &Broker) {
+    let job = stream_reader(broker, "once", 0..3, json!({}));
+    let config = pull::Config { durable_name: Some("squall".to_owned()), max_deliver: 1, ..Default::default() };
+    with_client(broker, async |_, context| drop(context.create_consumer_on_stream(config, "once").await.unwrap()));
+
+    let error = kill(read_then_stall(broker, "once", job)).run().unwrap_err();
+    assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
 fn a_kill_with_a_work_queue(broker: &Broker) {
     let job = stalled_on_a_work_queue(broker, "queue");
     job.open_gate();
@@ -189,6 +244,21 @@ fn a_kill_with_a_work_queue(broker: &Broker) {
     job.start();
     wait_for_ids(&job, 0..7);
     job.stop();
+}
+
+fn kills_with_a_work_queue_and_checkpoints(broker: &Broker) {
+    configure_work_queue(broker, "exact", 0, false);
+    let mut job = reader(source(broker, "exact"), json!({ "ack_wait": "1s", "on_loss": "fail" }));
+    job.spec.checkpoints = true;
+    job.spec.durable = true;
+
+    for end in [100, 200, 300] {
+        publish(broker, "exact", &id_lines(end - 100..end));
+        job.start();
+        job.wait_until("the rows", |job| (0..end).all(|id| ids(&job.rows()).contains(&id)));
+        job.kill();
+        assert!(!job.log().contains(UNACKED), "{}", job.log());
+    }
 }
 
 fn a_loss_just_before_a_stop(broker: &Broker) {
