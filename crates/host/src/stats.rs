@@ -121,6 +121,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         task_times: task_times.collect(),
         opening: status.is_opening,
         proven: status.is_proven,
+        doubt: status.doubt.clone(),
         stopped: false,
         problem,
         issues: issues.collect(),

@@ -2096,6 +2096,7 @@ pub struct SecretValuesRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SecretValues {
+    /// While the topology tries a new value of NAME, `NAME~previous` has the last one that worked.
     #[prost(map = "string, string", tag = "1")]
     pub values: ::std::collections::HashMap<
         ::prost::alloc::string::String,

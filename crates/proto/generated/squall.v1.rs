@@ -660,6 +660,9 @@ pub struct ComponentStats {
     /// True between generations. The counters are those of tasks that have stopped.
     #[prost(bool, tag = "53")]
     pub stopped: bool,
+    /// A reason to suspect a mistyped name that the server accepts, such as a stream that nobody has ever written.
+    #[prost(string, optional, tag = "54")]
+    pub doubt: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The load of one task since it started in its current lane.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -72,6 +72,8 @@ struct State {
     opening: BTreeSet<ReporterId>,
     /// Whether a row has proved the connection. `None` unless the component needs a row for that.
     is_proven: Option<bool>,
+    /// See [`HealthReporter::set_doubt`].
+    doubt: Option<String>,
     serial: u64,
     first_fatal: Option<String>,
     /// The raised issues by lane, task and code, each with the time at which it was last raised.
@@ -159,6 +161,11 @@ impl HealthRegistry {
         self.lock().is_proven
     }
 
+    /// Returns the reason to suspect a mistyped name.
+    pub fn doubt(&self) -> Option<String> {
+        self.lock().doubt.clone()
+    }
+
     /// Returns the first current fatal error, or else the first current problem. One of a known kind comes first,
     /// because the others are often its consequences.
     pub fn worst(&self) -> Option<Report> {
@@ -228,6 +235,12 @@ impl HealthReporter {
     /// Reports that the server has accepted a row. See [`await_proof`](Self::await_proof).
     pub fn prove(&self) {
         self.0.registry.lock().is_proven = Some(true);
+    }
+
+    /// Reports a reason to suspect a mistyped name that the server accepts, such as a stream that nobody has ever
+    /// written. `None` withdraws it. Status ignores a doubt, but an edit that brings one about fails its trial.
+    pub fn set_doubt(&self, cause: Option<&str>) {
+        self.0.registry.lock().doubt = cause.map(printable);
     }
 
     /// Reports a problem that the task is retrying, such as an unreachable server. The cluster's status turns amber.

@@ -83,6 +83,8 @@ pub struct ComponentStatus {
     pub is_opening: bool,
     /// Whether a row has proved the connection, or `None` if opening proves it.
     pub is_proven: Option<bool>,
+    /// The reason to suspect a mistyped name.
+    pub doubt: Option<String>,
     /// The most severe current health report.
     pub report: Option<Report>,
     /// The issues that were raised recently.

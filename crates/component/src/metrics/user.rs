@@ -244,6 +244,9 @@ pub trait UserMetricsExt {
     /// Returns whether a row has proved the connection, or `None` if opening proves it.
     fn is_proven(&self) -> Option<bool>;
 
+    /// Returns the reason to suspect a mistyped name.
+    fn doubt(&self) -> Option<String>;
+
     /// Returns the most severe current health report.
     fn report(&self) -> Option<Report>;
 
@@ -290,6 +293,10 @@ impl UserMetricsExt for UserMetrics {
 
     fn is_proven(&self) -> Option<bool> {
         self.health.is_proven()
+    }
+
+    fn doubt(&self) -> Option<String> {
+        self.health.doubt()
     }
 
     fn report(&self) -> Option<Report> {

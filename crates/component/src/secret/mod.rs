@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use squall_types::cluster::SecretName;
+use squall_types::cluster::{SecretName, SecretPolicy};
 
 pub use resolve::SecretError;
 
@@ -72,6 +72,13 @@ impl Secret {
     pub fn resolve(&self) -> Result<String, SecretError> {
         let lookup = |name: &str| std::env::var_os(name);
         resolve::resolve(&self.0, crate::environment::slot_folder().is_some(), &lookup)
+    }
+
+    /// Returns the last value that worked, if a cluster has started this process to try a new one. A component can then
+    /// refuse a value that works, but names another database.
+    pub fn previous(&self) -> Option<String> {
+        let Source::Stored(name) = &self.0 else { return None };
+        std::env::var(SecretPolicy::stored_variable(&SecretPolicy::previous_name(name))).ok()
     }
 }
 

@@ -27,6 +27,7 @@ mod markers;
 mod names;
 mod output;
 mod partitions;
+mod relocation;
 mod session;
 mod sink;
 mod stale;

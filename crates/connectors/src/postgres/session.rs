@@ -10,6 +10,7 @@ use super::destination::Destination;
 use super::fence::Fence;
 use super::group::{Candidate, OWN};
 use super::markers::Markers;
+use super::relocation;
 use super::url::Url;
 use super::write::Writer;
 use super::{names, target};
@@ -29,7 +30,7 @@ impl Session {
     pub(super) async fn open(own: &Destination, others: &[Destination]) -> Result<Self, Fault> {
         let Destination { url, password, table, key, input, .. } = own;
         tracing::debug!(table, "connecting a sink to PostgreSQL");
-        let connection = Connection::open(url, password.as_ref()).await?;
+        let connection = relocation::connect(url, password.as_ref()).await?;
         let failed = |error: Error| match error.code() {
             Some(&SqlState::INVALID_COLUMN_REFERENCE) => Fault::setup(target::missing_index(table, key)),
             _ => cannot_write(&connection, table, fault(&error)),

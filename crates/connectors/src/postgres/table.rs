@@ -13,6 +13,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 
 use super::connection::{Connection, END_IF_ABANDONED, describe};
+use super::relocation;
 use super::{check_url, names};
 use crate::connector::{OptionError, TableConnector};
 
@@ -114,7 +115,7 @@ pub fn load_table(options: &PostgresTableOptions) -> Result<Vec<Vec<Value>>, Str
     let columns = options.check().map_err(|mut errors| errors.swap_remove(0).message)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start a runtime: {error}"))?.block_on(async {
-        let connection = Connection::open(&options.url, options.password.as_ref()).await.map_err(|it| it.message)?;
+        let connection = relocation::connect(&options.url, options.password.as_ref()).await.map_err(|it| it.message)?;
         let rows = tokio::time::timeout(TIMEOUT, read(&connection, &options.select(&columns), &columns)).await;
         rows.unwrap_or_else(|_| Err(format!("no result within {} s", TIMEOUT.as_secs())))
             .map_err(|cause| format!("cannot load the table from PostgreSQL at {}: {cause}", connection.address))

@@ -265,6 +265,11 @@ impl Consumer {
             observation = info::observe(&self.reading, &self.options).await?;
         }
 
+        // The source creates a missing stream, so a mistyped key causes no error.
+        let is_unused = observation.stream.added == 0;
+        let doubt = is_unused.then(|| format!("the stream `{}` has never had an entry", self.options.stream));
+        task.health.set_doubt(doubt.as_deref());
+
         let (progress, loss) = observation.compare(self.progress(task), &self.head.borrow());
         self.head.borrow_mut().advance(&observation);
         if let Some(loss) = loss {
@@ -372,6 +377,7 @@ impl Consumer {
         if let Some((last, _)) = entries.last() {
             let last = EntryId::parse(last).ok_or_else(unexpected)?;
             progress = progress.after_read(entries.len() as u64, last, &after);
+            task.health.set_doubt(None);
         }
         self.save(task, progress);
 

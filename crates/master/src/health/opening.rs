@@ -81,7 +81,32 @@ pub(super) fn of_update(state: &State, view: &View, topology: &Deployed) -> Open
     if update.old.slots().all(is_down) || progress.is_some_and(|it| would_lose_state(topology, it)) {
         return Opening::Opened;
     }
-    examine(view, topology, &|name, _| update.effect(name))
+
+    let opening = examine(view, topology, &|name, _| update.effect(name));
+    if matches!(opening, Opening::Opened | Opening::Unproven)
+        && let Some(obstacle) = new_doubt(view, &update)
+    {
+        return Opening::Pending(obstacle);
+    }
+    opening
+}
+
+/// Returns the doubt of an edited component, unless that component already had one.
+fn new_doubt(view: &View, update: &Update<'_>) -> Option<Obstacle> {
+    let before = view.progress_of(update.old);
+
+    for (name, component) in &view.progress_of(update.new)?.components {
+        let Some(doubt) = &component.doubt else { continue };
+        let had_doubt = before.and_then(|it| it.components.get(name)).is_some_and(|it| it.doubt.is_some());
+
+        if !had_doubt && update.new_options.is_changed(&update.old_options, name) {
+            let shown = printable(declared_name(update.new.shape().checked(), name));
+            let doubt = printable(doubt);
+            let cause = format!("{shown} may have a mistyped name: {doubt}; if it is right, pass --ignore-failures");
+            return Some(Obstacle { cause, is_final: false, is_refusal: false });
+        }
+    }
+    None
 }
 
 /// Returns `true` if a rollback would lose the state of rows that the new version has already consumed.

@@ -169,6 +169,8 @@ pub(crate) struct ComponentProgress {
     pub problem: Option<v1::TaskProblem>,
     /// Whether a row has proved the component's options, or `None` if opening proves them.
     pub is_proven: Option<bool>,
+    /// The reason to suspect a mistyped name.
+    pub doubt: Option<String>,
     /// Whether the component's tasks are stopped in a slot, as between generations.
     pub is_stopped: bool,
     /// The issues that the component has raised. Several slots may have one with the same code.
@@ -208,6 +210,7 @@ impl ComponentProgress {
         }
         self.problem = self.problem.take().into_iter().chain(other.problem).min_by_key(|it| !it.fatal);
         self.is_proven = self.is_proven.max(other.is_proven);
+        self.doubt = self.doubt.take().or(other.doubt);
         self.is_stopped |= other.is_stopped;
         self.issues.extend(other.issues);
     }
@@ -329,6 +332,7 @@ impl ComponentHistory {
             last_error: if self.tuples.total.failed > 0 { stats.last_error.clone() } else { String::new() },
             problem: stats.problem.clone(),
             is_proven: stats.proven,
+            doubt: stats.doubt.clone(),
             is_stopped: stats.stopped,
             issues: stats.issues.clone(),
         }

@@ -277,6 +277,7 @@ impl Registry {
             // Read this first, so that a failed attempt never appears without its report.
             is_opening: user.is_opening(),
             is_proven: user.is_proven(),
+            doubt: user.doubt(),
             report: user.report(),
             issues: user.recent_issues(),
             ..ComponentStatus::default()

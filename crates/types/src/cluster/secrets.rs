@@ -30,6 +30,12 @@ impl SecretPolicy {
         format!("SQUALL_SLOT_STORED_{name}")
     }
 
+    /// Returns the name under which a slot gets the last value of the secret `name` that worked, while a new one is on
+    /// trial. No secret can have that name.
+    pub fn previous_name(name: &str) -> String {
+        format!("{name}~previous")
+    }
+
     /// Returns `true` if topologies may read the variable `name`.
     pub fn allows_variable(&self, name: &str) -> bool {
         let matches = |pattern: &String| pattern.strip_suffix('*').map_or(name == pattern, |it| name.starts_with(it));

@@ -82,6 +82,17 @@ fn a_wrong_secret_pauses_one_pipeline_and_a_right_one_reaches_all_that_can_resta
     let events = site.run("events").text;
     assert!(!["b", "memory", "plain"].iter().any(|name| events.contains(&format!("{name} was restarted"))), "{events}");
 
+    // Both of these databases would accept the rows.
+    let other = Postgres::start();
+    other.psql("CREATE TABLE a (key bigint PRIMARY KEY, n bigint)");
+    shop.postgres.psql("CREATE DATABASE staging");
+    let staging = shop.postgres.url().rsplit_once('/').unwrap().0.to_owned() + "/staging";
+    for (url, cause) in [(other.url(), "no replica of the previous one"), (staging, "`staging` instead of")] {
+        run(&mut site.command("secrets set db --wait"), &url).expect(4, cause);
+        shop.assert_counts(&["a", "b", "memory"]);
+    }
+    assert_eq!(other.psql("SELECT count(*) FROM a"), "0");
+
     let set = shop.set("--wait", "second").expect(0, "restarted a, b, plain");
     assert!(set.contains("only with `squall restart memory`"), "{set}");
     assert!(site.run("status").text.contains("SQ6215"));

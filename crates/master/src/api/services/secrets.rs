@@ -1,6 +1,6 @@
 //! The public `Secrets` gRPC service, and the internal service that delivers secrets and their key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use squall_control::registry::{
@@ -10,7 +10,7 @@ use squall_control::{Deployed, EventKind, Outcome, Refusal, State, Supported};
 use squall_proto::internal::{self, secret_delivery_server::SecretDelivery};
 use squall_proto::v1::{self, secrets_server::Secrets};
 use squall_types::Code;
-use squall_types::cluster::{SecretName, TopologyName};
+use squall_types::cluster::{SecretName, SecretPolicy, TopologyName};
 use tonic::{Request, Response, Status};
 
 use super::{dry_run, link, read, upgrade};
@@ -227,7 +227,14 @@ impl SecretDelivery for SecretsService {
         }
         let values =
             state.secret_values(&name).map(|(name, sealed)| Some((name.to_string(), key.open(name.as_str(), sealed)?)));
-        let values = values.collect::<Option<_>>().ok_or_else(secret_key::missing)?;
+        let mut values: HashMap<_, _> = values.collect::<Option<_>>().ok_or_else(secret_key::missing)?;
+
+        for (secret, used) in state.secret_uses(&name) {
+            if used.stage == UseStage::OnTrial {
+                let previous = key.open(secret.as_str(), &used.previous).ok_or_else(secret_key::missing)?;
+                values.insert(SecretPolicy::previous_name(secret.as_str()), previous);
+            }
+        }
         Ok(Response::new(internal::SecretValues { values }))
     }
 

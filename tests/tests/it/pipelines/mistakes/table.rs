@@ -1,6 +1,6 @@
 //! A working pipeline for each connector, and the mistakes that it must survive.
 //!
-//! A name that the server accepts, such as another MQTT topic or a new Redis key, is a valid edit and is not listed.
+//! A name that the server accepts, such as another MQTT topic or a sink's new Redis key, is a valid edit and is not listed.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -131,6 +131,7 @@ pub fn redis(site: &Site, server: &Broker) -> Case {
         case.edit(component, "/database", 99, "database");
         case.edit(component, "/stream", "denied", "NOPERM");
     }
+    case.edit(SOURCE, "/stream", "pasage", "has never had an entry");
     case
 }
 
