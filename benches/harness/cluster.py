@@ -96,7 +96,7 @@ class Cluster:
 
     def await_members(self) -> None:
         """Waits until every worker has registered and every master votes."""
-        wait_for(lambda: len(self.call("workers")["workers"]) == NODES)
+        wait_for(lambda: len(self.call("workers")["workers"]) == len(self.workers))
         wait_for(lambda: json.dumps(self.call("masters")).count('"follower"') == NODES - 1)
 
     def usage(self) -> Usage:
@@ -110,10 +110,10 @@ class Cluster:
 
 
 @contextmanager
-def start(squall: Path, folder: Path, *variables: str) -> Iterator[Cluster]:
+def start(squall: Path, folder: Path, *variables: str, workers: int = NODES) -> Iterator[Cluster]:
     """Runs a cluster on free loopback ports, with its data in `folder`, until the block ends."""
     program = isolated(squall, folder, *variables)
-    up = ["up", f"--masters={NODES}", f"--workers={NODES}", "--listen=127.0.0.1:0", "--data-dir=cluster"]
+    up = ["up", f"--masters={NODES}", f"--workers={workers}", "--listen=127.0.0.1:0", "--data-dir=cluster"]
     with serve([*program, *up], folder / "cluster.log") as server:
         server.wait_until(lambda: '"connect":' in server.log.read_text())
         ready = next(json.loads(line) for line in server.log.read_text().splitlines() if '"connect":' in line)

@@ -38,6 +38,8 @@ class Options(argparse.Namespace):
     heap: str
     json: Path | None
     resume: bool
+    bucket: str | None
+    master_writes: str | None
 
     def engines(self) -> list[str]:
         """Returns the engines to run. The two Squall binaries are adjacent, so that their runs form a pair."""

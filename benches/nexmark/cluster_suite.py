@@ -54,6 +54,8 @@ def cluster_parser(name: str, description: str | None, peers: Sequence[str]) -> 
     add = parser.add_argument
     add("--queries", dest="jobs", nargs="+", choices=QUERIES, default=QUERIES, help="default: all")
     add("--peers", nargs="*", choices=[ONE_PROCESS, *peers], default=[ONE_PROCESS], help=f"default: {ONE_PROCESS}")
+    add("--bucket", metavar="URL", help="give the cluster this bucket, with the key and endpoint in AWS_* variables")
+    add("--master-writes", metavar="SIZE", help="set `limits.checkpoint_writes`")
     add_pairing(parser)
     add_saving(parser)
     return parser
@@ -85,7 +87,13 @@ class ClusterSuite:
         if engine == ONE_PROCESS:
             yield Engine(self._run_locally, lambda: cpu_usage("slots", [proc(os.getpid())], children=True))
         else:
-            with cluster.start(self.options.binary(engine), folder) as running:
+            variables = [f"{name}={value}" for name, value in os.environ.items() if name.startswith("AWS_")]
+            if self.options.master_writes:
+                variables.append(f"SQUALL_LIMITS_CHECKPOINT_WRITES={self.options.master_writes}")
+
+            with cluster.start(self.options.binary(engine), folder, *variables) as running:
+                if self.options.bucket:
+                    running.call("masters", "bucket", "set", self.options.bucket)
                 yield Engine(lambda job: running.run(self.pipeline(job), self.options.timeout), running.usage)
 
     def execute(self, engine: Engine, job: Job) -> Usage:

@@ -171,7 +171,7 @@ fn connectors() -> [Bench; 4] {
     .map(|bench| bench.metric("mrows_s", "M rows/s"))
 }
 
-fn masters() -> [Bench; 3] {
+fn masters() -> [Bench; 4] {
     let streams = |name, load| {
         Bench::new(name, 20.0, move |seconds| masters::streams::run(load, seconds))
             .metric("cpu_percent", "% of a core")
@@ -184,6 +184,11 @@ fn masters() -> [Bench; 3] {
         Bench::new("masters-failover", 0.0, masters::failover::run).of_thirty(),
         streams("masters-streams", masters::streams::THOUSAND),
         streams("masters-slots", masters::streams::SLOTS),
+        streams("masters-pipelines", masters::streams::PIPELINES)
+            .metric("checkpoints_s", "checkpoints/s")
+            .metric("commands_s", "commands/s")
+            .metric("failures", "requests")
+            .metric("replaced_s", "s"),
     ]
 }
 

@@ -116,6 +116,7 @@ impl Machine {
             random: Arc::new(ProcessRng(Mutex::new(seeded_rng.fork(1)))),
             network: Arc::new(breaks),
             disks: Arc::new(Drives { log, packages, lazy: plant == Bug::SkippedSync, seeded_rng: seeded_rng.fork(2) }),
+            s3: Arc::new(squall_master::NoS3),
             retention: RETENTION,
             planning: Planning::Here,
             planted: plant.in_master(),

@@ -47,6 +47,8 @@ enum Suite {
     Tpc(Arguments),
     /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
     Fleet(Arguments),
+    /// Measure the masters' writes for small pipelines, a barrier's wait for many senders, and a pipeline on 32 workers.
+    Capacity(Arguments),
     /// Compare the `alert`, `learn`, `anomaly` and `onnx` bolts with their baselines.
     Operators(Arguments),
     /// Compare Python bolts with the same functions without Squall.
@@ -88,6 +90,7 @@ impl Options {
             Some(Suite::Storm(it)) => ("storm", &it.args),
             Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),
+            Some(Suite::Capacity(it)) => ("capacity", &it.args),
             Some(Suite::Operators(it)) => ("operator_speed", &it.args),
             Some(Suite::Python(it)) => ("python_speed", &it.args),
             Some(Suite::Cdc(it)) => ("postgres_cdc", &it.args),

@@ -10,7 +10,7 @@ use crate::{api, bench, chaos, release, sim, tools, upgrade};
 pub enum Step {
     /// Five minutes of faults on a real cluster, from a fresh seed.
     Chaos,
-    /// Kills, partitions and silent faults under a topology whose output must be exactly once.
+    /// Kills, partitions and silent faults under a topology whose output must be exactly once, and faults of the bucket.
     Checkpoints,
     /// Kills and silent faults while `postgres-cdc` follows pgbench.
     Cdc,
@@ -83,6 +83,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         } else {
             steps.skip(name, tools::NEEDS_ROOT);
         }
+    }
+    if wanted(Step::Checkpoints) {
+        steps.run("bucket", || cluster_tests("fleet::bucket::soak::"));
     }
     if wanted(Step::Edits) {
         steps.run("edits", || cluster_tests("pipelines::edits::soak::"));

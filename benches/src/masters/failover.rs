@@ -76,7 +76,7 @@ async fn client(mut callers: Vec<Caller>, number: usize, mut goes: watch::Receiv
 pub fn run(_: f64) -> Result<Figures, Error> {
     block_on(async {
         let mut cluster = start().await?;
-        submit(&cluster, 0..TOPOLOGIES).await?;
+        submit(&cluster, 0..TOPOLOGIES, 0).await?;
         let load = Load::new(&cluster);
         let mut took = Vec::new();
         for kill in 0..KILLS {

@@ -1,5 +1,6 @@
 //! Benchmarks of the control plane: three master processes of a release build, with real disks and direct clients.
 
+mod checkpoints;
 pub mod failover;
 pub mod streams;
 
@@ -61,15 +62,15 @@ fn topology(number: usize) -> String {
     format!("t-{number:04}")
 }
 
-/// Submits topologies with these numbers, several at the same time.
-async fn submit(cluster: &Cluster, numbers: std::ops::Range<usize>) -> Result<(), Error> {
+/// Submits topologies with these numbers, several at the same time. A `max_slots` of 0 is no limit.
+async fn submit(cluster: &Cluster, numbers: std::ops::Range<usize>, max_slots: u32) -> Result<(), Error> {
     let mut submitting = JoinSet::new();
     for first in 0..AT_ONCE {
         let mut caller = Caller::new(connection(cluster, first % MASTERS));
         let own = numbers.clone().skip(first).step_by(AT_ONCE);
         submitting.spawn(async move {
             for number in own {
-                caller.submit(&topology(number)).await?;
+                caller.submit(&topology(number), max_slots).await?;
             }
             Ok::<_, Box<Status>>(())
         });
@@ -90,8 +91,8 @@ impl Caller {
         Self { topologies: TopologiesClient::new(channel) }
     }
 
-    async fn submit(&mut self, name: &str) -> Result<(), Box<Status>> {
-        let header = submission(name, 0, Some(mutation()));
+    async fn submit(&mut self, name: &str, max_slots: u32) -> Result<(), Box<Status>> {
+        let header = submission(name, max_slots, Some(mutation()));
         let parts = [SubmitRequest { part: Some(submit_request::Part::Header(header)) }];
         self.topologies.submit(timed(tokio_stream::iter(parts))).await.map(drop).map_err(Box::new)
     }

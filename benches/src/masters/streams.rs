@@ -1,9 +1,11 @@
 //! Measures the leader's CPU use while many workers report to it.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use squall_proto::internal::store_client::StoreClient;
 use squall_proto::v1::master_message::Kind as Down;
 use squall_proto::v1::worker_link_client::WorkerLinkClient;
 use squall_proto::v1::worker_message::Kind as Up;
@@ -18,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::checkpoints::Coordinator;
 use super::{AT_ONCE, block_on, connection, start, submit};
 use crate::error::Error;
 use crate::harness::{Figures, figures};
@@ -33,17 +36,37 @@ pub struct Load {
     topologies: usize,
     /// Whether each slot reports its metrics once per second.
     counts: bool,
+    /// Whether each topology has one slot instead, which takes checkpoints. A tenth of the workers then die at the end.
+    checkpoints: bool,
+}
+
+/// The counts of all simulated workers.
+#[derive(Default)]
+pub(super) struct Totals {
+    /// The slots that run now.
+    slots: AtomicU64,
+    pub checkpoints: AtomicU64,
+    /// The requests of checkpoints that have failed.
+    pub failures: AtomicU64,
+    /// Whether the pipelines have begun to take checkpoints.
+    is_active: AtomicBool,
+    /// Whether every tenth worker must die.
+    decimates: AtomicBool,
 }
 
 /// A thousand workers, few of whose slots are used.
-pub const THOUSAND: Load = Load { workers: 1_000, slots: 4, topologies: 200, counts: false };
+pub const THOUSAND: Load = Load { workers: 1_000, slots: 4, topologies: 200, counts: false, checkpoints: false };
 /// Two hundred workers with two thousand slots, all of which are in use and report metrics.
-pub const SLOTS: Load = Load { workers: 200, slots: 10, topologies: 1_000, counts: true };
+pub const SLOTS: Load = Load { workers: 200, slots: 10, topologies: 1_000, counts: true, checkpoints: false };
+/// A thousand workers with five thousand pipelines that always have changes.
+pub const PIPELINES: Load = Load { workers: 1_000, slots: 8, topologies: 5_000, counts: false, checkpoints: true };
 
 const BEAT: Duration = Duration::from_millis(500);
 /// The time without a new command after which the leader has settled.
 const QUIET: Duration = Duration::from_secs(3);
 const MAX_QUIET_CHECKS: usize = 40;
+/// The time over which the pipelines begin to take checkpoints.
+const RAMP: Duration = Duration::from_secs(20);
 
 /// Reports the leader's CPU use while each worker sends heartbeats and slot reports over its own connection.
 ///
@@ -54,13 +77,19 @@ pub fn run(load: Load, seconds: f64) -> Result<Figures, Error> {
         let cluster = start().await?;
         let leader = cluster.leader_of(&[0, 1, 2]).await;
         let answers = watch::Sender::new(0_u64);
-        let slots = Arc::new(AtomicU64::new(0));
-        let mut running = attach(load, &cluster, leader, &answers, &slots).await?;
-        submit(&cluster, 0..load.topologies).await?;
+        let totals = Arc::new(Totals::default());
+        let mut running = attach(load, &cluster, leader, &answers, &totals).await?;
+        submit(&cluster, 0..load.topologies, load.checkpoints.into()).await?;
         settle(&cluster, leader).await?;
+        if load.checkpoints {
+            totals.is_active.store(true, Ordering::Relaxed);
+            tokio::time::sleep(2 * RAMP).await;
+        }
 
         let pid = cluster.pid(leader).to_string();
         let (cpu, own, beats) = (cpu_seconds_of(&pid)?, cpu_seconds()?, *answers.borrow());
+        let first_revision = revision(&cluster, leader).await?;
+        let first_checkpoints = totals.checkpoints.load(Ordering::Relaxed);
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs_f64(seconds)) => {}
             ended = running.join_next() => return Err(ended.map_or(Error::Shape("no worker"), why)),
@@ -70,22 +99,55 @@ pub fn run(load: Load, seconds: f64) -> Result<Figures, Error> {
         if rate < 0.95 * load.workers as f64 / BEAT.as_secs_f64() {
             return Err(Error::Shape("not every beat was answered"));
         }
-        Ok(figures([
+
+        let mut found = figures([
             ("cpu_percent", 100.0 * cpu / seconds),
             ("rss_mb", rss_mb_of(&pid)?),
             ("beats_s", rate),
-            ("slots", slots.load(Ordering::Relaxed) as f64),
+            ("slots", totals.slots.load(Ordering::Relaxed) as f64),
             ("workers_cores", own / seconds),
-        ]))
+        ]);
+        if load.checkpoints {
+            let checkpoints = totals.checkpoints.load(Ordering::Relaxed) - first_checkpoints;
+            found.extend(figures([
+                ("checkpoints_s", checkpoints as f64 / seconds),
+                ("commands_s", (revision(&cluster, leader).await? - first_revision) as f64 / seconds),
+                ("failures", totals.failures.load(Ordering::Relaxed) as f64),
+                ("replaced_s", decimate(load, &totals, &mut running).await?.as_secs_f64()),
+            ]));
+        }
+        Ok(found)
     })
+}
+
+async fn revision(cluster: &Cluster, leader: usize) -> Result<u64, Error> {
+    Ok(cluster.masters(leader).await.map_err(|_| Error::Shape("the leader does not answer"))?.revision)
+}
+
+/// Ends a tenth of the workers, and returns the time until the others run their slots.
+async fn decimate(load: Load, totals: &Totals, running: &mut JoinSet<Status>) -> Result<Duration, Error> {
+    let slots = totals.slots.load(Ordering::Relaxed);
+    let began = Instant::now();
+    totals.decimates.store(true, Ordering::Relaxed);
+    for _ in 0..load.workers / 10 {
+        running.join_next().await;
+    }
+
+    while totals.slots.load(Ordering::Relaxed) < slots {
+        if began.elapsed() > QUIET * MAX_QUIET_CHECKS as u32 {
+            return Err(Error::Shape("the slots of the dead workers were not replaced"));
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Ok(began.elapsed())
 }
 
 /// Waits until the leader has placed all topologies, and recorded the process and address of each slot.
 async fn settle(cluster: &Cluster, leader: usize) -> Result<(), Error> {
     let mut last = None;
     for _ in 0..MAX_QUIET_CHECKS {
-        let masters = cluster.masters(leader).await.map_err(|_| Error::Shape("the leader does not answer"))?;
-        if last.replace(masters.revision) == Some(masters.revision) {
+        let revision = revision(cluster, leader).await?;
+        if last.replace(revision) == Some(revision) {
             return Ok(());
         }
 
@@ -105,13 +167,13 @@ async fn attach(
     cluster: &Cluster,
     leader: usize,
     answers: &watch::Sender<u64>,
-    slots: &Arc<AtomicU64>,
+    totals: &Arc<Totals>,
 ) -> Result<JoinSet<Status>, Error> {
     let mut running = JoinSet::new();
     for first in (0..load.workers).step_by(AT_ONCE) {
         let mut coming = JoinSet::new();
         for number in first..load.workers.min(first + AT_ONCE) {
-            coming.spawn(Worker::attach(load, connection(cluster, leader), number, Arc::clone(slots)));
+            coming.spawn(Worker::attach(load, connection(cluster, leader), number, Arc::clone(totals)));
         }
         while let Some(worker) = coming.join_next().await {
             let worker = worker.map_err(|_| Error::Shape("a worker panicked"))??;
@@ -130,12 +192,15 @@ struct Worker {
     reports: Vec<SlotReport>,
     /// The revision of the latest desired state.
     revision: u64,
-    /// The total number of slots that the workers run.
-    slots: Arc<AtomicU64>,
+    totals: Arc<Totals>,
+    channel: Channel,
+    /// The coordinators that have not started yet.
+    waiting: Vec<Coordinator>,
+    coordinators: JoinSet<()>,
 }
 
 impl Worker {
-    async fn attach(load: Load, channel: Channel, number: usize, slots: Arc<AtomicU64>) -> Result<Self, Box<Status>> {
+    async fn attach(load: Load, channel: Channel, number: usize, totals: Arc<Totals>) -> Result<Self, Box<Status>> {
         let (up, upward) = mpsc::channel(8);
         let hello = Hello {
             name: worker(number),
@@ -148,11 +213,22 @@ impl Worker {
         };
         let gone = |_| Box::new(Status::unavailable("the stream has ended"));
         up.send(said(Up::Hello(hello))).await.map_err(gone)?;
-        let down = WorkerLinkClient::new(channel).link(ReceiverStream::new(upward)).await.map_err(Box::new)?;
-        Ok(Self { up, down: down.into_inner(), load, number, reports: Vec::new(), revision: 0, slots })
+        let down = WorkerLinkClient::new(channel.clone()).link(ReceiverStream::new(upward)).await.map_err(Box::new)?;
+        Ok(Self {
+            up,
+            down: down.into_inner(),
+            load,
+            number,
+            reports: Vec::new(),
+            revision: 0,
+            totals,
+            channel,
+            waiting: Vec::new(),
+            coordinators: JoinSet::new(),
+        })
     }
 
-    /// Sends heartbeats until the stream ends, which is not expected to happen.
+    /// Sends heartbeats until the worker must die, or the stream ends unexpectedly.
     async fn run(mut self, answers: watch::Sender<u64>) -> Status {
         // Stagger the workers, so that the load is steady and not a burst.
         let offset = BEAT.mul_f64(self.number as f64 / self.load.workers as f64);
@@ -162,6 +238,12 @@ impl Worker {
         loop {
             tokio::select! {
                 _ = beats.tick() => {
+                    if self.totals.decimates.load(Ordering::Relaxed) && self.number.is_multiple_of(10) {
+                        self.totals.slots.fetch_sub(self.reports.len() as u64, Ordering::Relaxed);
+                        return Status::cancelled("the worker has died");
+                    }
+                    self.start_coordinators();
+
                     number += 1;
                     let (reports, revision) = (self.reports.clone(), self.revision);
                     let beat = Heartbeat { number, reports, revision, ..Heartbeat::default() };
@@ -178,6 +260,17 @@ impl Worker {
                     Err(status) => return status,
                 },
             }
+        }
+    }
+
+    fn start_coordinators(&mut self) {
+        if !self.totals.is_active.load(Ordering::Relaxed) {
+            return;
+        }
+
+        for coordinator in self.waiting.drain(..) {
+            let share = (RandomState::new().hash_one(0) % 10_000) as f64 / 10_000.0;
+            self.coordinators.spawn(coordinator.run(RAMP.mul_f64(share)));
         }
     }
 
@@ -209,10 +302,22 @@ impl Worker {
                 });
             }
             Down::Desired(desired) => {
+                for slot in &desired.slots {
+                    if !self.reports.iter().any(|report| report.topology == slot.topology) {
+                        self.waiting.push(Coordinator {
+                            store: StoreClient::new(self.channel.clone()),
+                            worker: worker(self.number),
+                            topology: slot.topology.clone(),
+                            store_id: slot.store_id,
+                            totals: self.totals.clone(),
+                        });
+                    }
+                }
+
                 self.revision = desired.revision;
-                self.slots.fetch_sub(self.reports.len() as u64, Ordering::Relaxed);
+                self.totals.slots.fetch_sub(self.reports.len() as u64, Ordering::Relaxed);
                 self.reports = desired.slots.iter().map(|slot| self.report(slot)).collect();
-                self.slots.fetch_add(self.reports.len() as u64, Ordering::Relaxed);
+                self.totals.slots.fetch_add(self.reports.len() as u64, Ordering::Relaxed);
             }
             Down::Welcome(_) | Down::Probe(_) | Down::ServerProbe(_) => {}
         }

@@ -50,9 +50,9 @@ pub use live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING, View};
 pub use output::{CustomGrouping, EmitError, OnError, REJECTED, RouteError, StreamHandle, rejected_columns};
 pub use program::{Program, StartError};
 pub use replay::{DeadLetter, Replay, Undelivered};
-#[cfg(feature = "s3")]
-pub use s3::S3Client;
 pub use s3::S3Store;
+#[cfg(feature = "s3")]
+pub use s3::{S3Client, SignedUrls};
 pub use secret::{Secret, SecretError};
 pub use sink::{
     BackgroundCommit, Batching, CommitId, DEFER_SETTING, Rejects, Rows, Sink, SinkError, StagedOutputs, StagedParts,

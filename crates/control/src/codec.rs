@@ -250,6 +250,7 @@ impl State {
         let (scalings, rest) = STATES.optional(rest)?;
         let (registry, rest) = STATES.optional(rest)?;
         let (rollouts, rest) = STATES.optional(rest)?;
+        let (bucket, rest) = STATES.optional(rest)?;
         let needs = match (&upgrades, &cells) {
             _ if registry.is_some() => Supported::REGISTRY,
             _ if scalings.is_some() => Supported::AUTOSCALING,
@@ -259,6 +260,7 @@ impl State {
         };
         if rest.is_empty()
             && state.level() >= needs
+            && bucket.is_none_or(|bucket| state.add_bucket(bucket))
             && state.add_trailing_sections(changes, upgrades, slot_history, cells, scalings, registry)
             && rollouts.is_none_or(|rollouts| state.add_rollouts(rollouts))
         {

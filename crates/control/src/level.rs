@@ -16,7 +16,11 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(10);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(11);
+
+    /// The first level at which masters store large checkpoint files, and can keep them in a
+    /// [bucket](crate::registry::Bucket).
+    pub const LARGE_FILES: FeatureLevel = FeatureLevel::new(11);
 
     /// The first level at which a new value of a secret is [tried](crate::registry::SecretUse) before it replaces the old one.
     pub const SECRET_TRIALS: FeatureLevel = FeatureLevel::new(10);
@@ -128,6 +132,7 @@ impl Command {
             Self::Autoscale(_) | Self::Scale(_) => Supported::AUTOSCALING,
             Self::Registry(command) => match **command {
                 RegistryCommand::RollOutSecret(_) | RegistryCommand::StepSecrets(_) => Supported::SECRET_TRIALS,
+                RegistryCommand::Bucket(_) => Supported::LARGE_FILES,
                 _ => Supported::REGISTRY,
             },
             Self::Audit(Audit::Healing { .. } | Audit::HealingFailed { .. }) => Supported::HEALING,

@@ -19,6 +19,7 @@ mod peers;
 mod pending;
 mod probe;
 pub mod redact;
+pub mod s3;
 mod sealing;
 
 pub use connector::Connector;

@@ -1,8 +1,9 @@
 //! Implements [`Store`] for a slot by relaying operations over the worker's stream.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,17 +12,22 @@ use squall_proto::files::{self, Listing};
 use squall_proto::internal::cell_response::Outcome;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{
-    CellOperation, CellRequest, CellResponse, CellResult, CellSwap, FileOperation, FileResult, FromSlot, PutFile,
-    from_slot,
+    CellOperation, CellRequest, CellResponse, CellResult, CellSwap, FileOperation, FileRange, FileResult, FromSlot,
+    PutFile, from_slot,
 };
 use squall_proto::slot;
 use squall_types::Code;
-use tokio::sync::{mpsc, oneshot};
+use squall_types::cluster::checkpoint_files::transfer_time;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::HostError;
 
-/// The timeout of an operation. A worker answers within 10 s, but it drops responses if the slot is not reading them.
+/// The timeout of an operation. A worker answers sooner, but it drops responses if the slot is not reading them.
 const TIMEOUT: Duration = Duration::from_secs(25);
+/// A worker takes at most this multiple of a file's transfer time, even if it tries the bucket and two masters.
+const TRANSFERS: u32 = 6;
+/// The number of large files that a slot sends at once. It bounds the memory that the slot takes on a master.
+const LARGE_WRITES: usize = 3;
 
 /// An operation and the channel for its outcome. Dropping it fails the operation.
 pub(super) struct Call {
@@ -44,7 +50,13 @@ impl Relay {
 
     /// Returns the store that components use.
     pub(super) fn store(&self) -> Arc<dyn Store> {
-        Arc::new(WorkerStore { calls: self.calls.0.clone(), early_interval_ms: AtomicU32::new(0) })
+        Arc::new(WorkerStore {
+            calls: self.calls.0.clone(),
+            early_interval_ms: AtomicU32::new(0),
+            least_interval_ms: AtomicU32::new(0),
+            takes_large_files: AtomicBool::new(false),
+            large_writes: Semaphore::new(LARGE_WRITES),
+        })
     }
 
     /// Waits for the next call, or returns `None` at once if too many are in flight. Cancel safe.
@@ -63,7 +75,12 @@ impl Relay {
         if level < slot::CELLS_LEVEL {
             return Err(HostError::NoStore);
         }
-        if request.file.is_some() && level < slot::FILES_LEVEL {
+        let needed = match request.file.as_ref().and_then(|file| file.kind.as_ref()) {
+            Some(Kind::GetRange(_)) => slot::LARGE_FILES_LEVEL,
+            Some(_) => slot::FILES_LEVEL,
+            None => slot::CELLS_LEVEL,
+        };
+        if level < needed {
             // Ignore errors, because the caller may have timed out.
             let _ = reply.send(Outcome::Error("the worker is too old to store checkpoints; upgrade it".to_owned()));
             return Ok(());
@@ -92,16 +109,21 @@ impl Relay {
 
 struct WorkerStore {
     calls: mpsc::Sender<Call>,
-    /// The value in the masters' latest response.
+    /// This and the next two are the values in the masters' latest response.
     early_interval_ms: AtomicU32,
+    least_interval_ms: AtomicU32,
+    takes_large_files: AtomicBool,
+    large_writes: Semaphore,
 }
 
 impl WorkerStore {
     /// Returns the worker's response, or `None` if the worker is not connected or does not answer.
     async fn send(&self, request: CellRequest) -> Option<Outcome> {
+        let limit = TIMEOUT + TRANSFERS * transfer_time(request.file.as_ref().map_or(0, FileOperation::written_bytes));
+
         let (reply, outcome) = oneshot::channel();
         self.calls.send(Call { request, reply }).await.ok()?;
-        tokio::time::timeout(TIMEOUT, outcome).await.ok()?.ok()
+        tokio::time::timeout(limit, outcome).await.ok()?.ok()
     }
 
     async fn call(&self, key: &str, swap: Option<CellSwap>) -> Result<CellResult, StoreError> {
@@ -117,6 +139,8 @@ impl WorkerStore {
         match self.send(CellRequest { file, ..CellRequest::default() }).await {
             Some(Outcome::File(result)) => {
                 self.early_interval_ms.store(result.early_interval_ms, Ordering::Relaxed);
+                self.least_interval_ms.store(result.least_interval_ms, Ordering::Relaxed);
+                self.takes_large_files.store(result.large_files, Ordering::Relaxed);
                 Ok(result)
             }
             other => Err(failure(other)),
@@ -143,6 +167,10 @@ impl Store for WorkerStore {
     fn early_interval(&self) -> Option<Duration> {
         let millis = self.early_interval_ms.load(Ordering::Relaxed);
         (millis > 0).then(|| Duration::from_millis(millis.into()))
+    }
+
+    fn least_interval(&self) -> Duration {
+        Duration::from_millis(self.least_interval_ms.load(Ordering::Relaxed).into())
     }
 
     fn state_folder(&self) -> Option<std::path::PathBuf> {
@@ -174,6 +202,21 @@ impl Store for WorkerStore {
 
     fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
         Box::pin(async move { Ok(self.call_file(Kind::Get(name.to_owned())).await?.data) })
+    }
+
+    fn takes_large_files(&self) -> bool {
+        self.takes_large_files.load(Ordering::Relaxed)
+    }
+
+    fn put_large_file<'a>(&'a self, name: &'a str, pieces: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let _permit = self.large_writes.acquire().await.map_err(StoreError::unavailable)?;
+            self.put_file(name, pieces.concat().into()).await
+        })
+    }
+
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(async move { Ok(self.call_file(Kind::GetRange(FileRange::new(name, &range))).await?.data) })
     }
 
     fn list_files(&self) -> StoreFuture<'_, Vec<String>> {

@@ -24,8 +24,8 @@ use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
 use crate::pipelines::compiler::Compiler;
 use crate::stores::blobs::BlobStore;
-use crate::stores::checkpoint_files;
 use crate::stores::shared::{Shared, StateGuard};
+use crate::stores::{bucket, checkpoint_files};
 use squall_daemon::{Peers, Prober};
 
 /// This master's identity.
@@ -74,6 +74,9 @@ pub(crate) struct Core {
     pub checkpoint_files: checkpoint_files::Disk,
     /// The recent use of the checkpoint store. Only the leader records any.
     pub store_load: std::sync::Mutex<checkpoint_files::Load>,
+    /// The files in the cluster's bucket. Only the leader records any. Lock the state first, if both are needed.
+    pub bucket_files: std::sync::Mutex<bucket::Inventory>,
+    pub bucket_client: bucket::LastClient,
     /// The time for which the last checkpoint of a killed topology is kept.
     pub keep_killed: std::time::Duration,
     /// Denied calls that the leader has not recorded yet.

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use squall_daemon::s3::{NoS3, S3};
 pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
 use squall_raft::{Contents, Disk, RedbDisk, Retention, StorageError, Writer};
 use squall_types::cluster::MasterName;
@@ -49,6 +50,8 @@ pub struct Env {
     pub network: Arc<dyn Network>,
     /// The disks.
     pub disks: Arc<dyn Disks>,
+    /// The client for the cluster's bucket.
+    pub s3: Arc<dyn S3>,
     /// The retention of the Raft log.
     pub retention: Retention,
     /// The thread for CPU-heavy work.
@@ -59,13 +62,14 @@ pub struct Env {
 }
 
 impl Env {
-    /// Returns the real environment of this process.
+    /// Returns the real environment of this process, without an S3 client.
     pub fn machine() -> Self {
         Self {
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
             network: Arc::new(Machine),
             disks: Arc::new(Machine),
+            s3: Arc::new(NoS3),
             retention: Retention::default(),
             planning: Planning::Aside,
             #[cfg(feature = "simulation")]

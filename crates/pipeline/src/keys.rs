@@ -35,6 +35,10 @@ pub(crate) struct TopKeys {
     /// The most slots that the pipeline takes on a cluster.
     #[schemars(range(min = 1, max = MAX_TASKS))]
     pub slots: Option<u32>,
+    /// The number of parts into which keyed state is divided, which limits a bolt's tasks. Defaults to 1,024. It cannot
+    /// change while the pipeline has state.
+    #[schemars(range(min = 1, max = squall_types::topology::Topology::MAX_KEY_GROUPS))]
+    pub key_groups: Option<u16>,
     /// The revision of SQL's rules. Defaults to that of the pipeline's state, or else to the latest.
     #[schemars(range(min = 1, max = Revision::LATEST.number()))]
     pub sql_revision: Option<u32>,

@@ -1,16 +1,54 @@
-//! Splits listings and deletions of checkpoint files into messages of limited size.
+//! Operations on checkpoint files. Listings and deletions are split into messages of limited size.
 //!
 //! Pages are not a snapshot. A listing includes every file that exists from its first page to its last.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use crate::internal::{DeleteFiles, FileResult, ListFiles};
+use crate::internal::file_operation::Kind;
+use crate::internal::{DeleteFiles, FileOperation, FileRange, FileResult, ListFiles};
 
 /// The maximum number of names in a page. With the longest names, a page has about 1 MiB.
 pub const PAGE_NAMES: usize = 8_192;
 
 /// The maximum number of names in a deletion, so that a master completes it well within the request's timeout.
 const DELETION_NAMES: usize = 1_024;
+
+impl FileOperation {
+    /// Returns the size of the file that the operation writes, or 0.
+    pub fn written_bytes(&self) -> usize {
+        self.kind.as_ref().map_or(0, Kind::written_bytes)
+    }
+}
+
+impl Kind {
+    /// Returns the size of the file that the operation writes, or 0.
+    pub fn written_bytes(&self) -> usize {
+        if let Self::Put(file) = self { file.data.len() } else { 0 }
+    }
+
+    /// Returns the name of the file that the operation reads, and the range unless it reads all of it.
+    pub fn read(&self) -> Option<(&str, Option<Range<u64>>)> {
+        match self {
+            Self::Get(name) => Some((name, None)),
+            Self::GetRange(range) => Some((&range.name, Some(range.range()))),
+            Self::Put(_) | Self::List(_) | Self::Delete(_) => None,
+        }
+    }
+}
+
+impl FileRange {
+    /// Creates the request for a range of a file.
+    pub fn new(name: &str, range: &Range<u64>) -> Self {
+        let length = range.end.saturating_sub(range.start).try_into().unwrap_or(u32::MAX);
+        Self { name: name.to_owned(), offset: range.start, length }
+    }
+
+    /// Returns the range.
+    pub fn range(&self) -> Range<u64> {
+        self.offset..self.offset.saturating_add(self.length.into())
+    }
+}
 
 /// Splits a deletion into requests.
 pub fn deletions(names: &[String]) -> Vec<DeleteFiles> {

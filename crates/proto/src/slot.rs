@@ -12,13 +12,16 @@ use squall_types::cluster::{
 use crate::internal;
 
 /// The protocol level of this build. Earlier levels are also supported.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 
 /// The first level at which a worker relays cell requests.
 pub const CELLS_LEVEL: u32 = 4;
 
 /// The first level at which a worker relays operations on checkpoint files.
 pub const FILES_LEVEL: u32 = 5;
+
+/// The first level at which a worker relays large files, and reads of their ranges.
+pub const LARGE_FILES_LEVEL: u32 = 6;
 
 /// The maximum number of cell requests that a slot has in flight.
 pub const MAX_CELL_REQUESTS: usize = 8;

@@ -11,7 +11,7 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 16] = [
+const MASTERS: [&str; 17] = [
     "squall/v1/common.proto",
     "squall/v1/scaling.proto",
     "squall/v1/stats.proto",
@@ -23,6 +23,7 @@ const MASTERS: [&str; 16] = [
     "squall/v1/live.proto",
     "squall/v1/blobs.proto",
     "squall/v1/checkpoints.proto",
+    "squall/v1/bucket.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",
@@ -31,11 +32,12 @@ const MASTERS: [&str; 16] = [
 ];
 
 /// What workers and their slots answer.
-const SLOTS: [&str; 4] = [
+const SLOTS: [&str; 5] = [
     "squall/internal/v1/slot.proto",
     "squall/internal/v1/tuples.proto",
     "squall/internal/v1/logs.proto",
     "squall/internal/v1/live.proto",
+    "squall/internal/v1/bucket_probe.proto",
 ];
 
 /// Writes the types and services of all protos, and the descriptors of each side's.

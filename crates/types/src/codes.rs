@@ -105,6 +105,10 @@ codes! {
     NO_CHECKPOINT = Code::new(2947);
     /// Old checkpoint files cannot be deleted.
     CHECKPOINT_CLEANUP_FAILED = Code::new(2949);
+    /// The cluster's bucket cannot be used.
+    BUCKET_FAILED = Code::new(2950);
+    /// A change of the cluster's bucket is refused.
+    BUCKET_CHANGE_REFUSED = Code::new(2951);
     /// The master is already a member.
     ALREADY_MEMBER = Code::new(4001);
     /// Another membership change is in progress.

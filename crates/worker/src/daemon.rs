@@ -409,6 +409,7 @@ impl Daemon {
             witnessed: Vec::new(),
             started_ms: 0,
             platform: Platform::host().to_string(),
+            slot_level: squall_proto::slot::LEVEL,
         };
         let persist_error = self.persist_error.iter().map(|cause| HealthIssue {
             code: codes::WORKER_DISK,

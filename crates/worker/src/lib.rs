@@ -7,6 +7,7 @@
 //! Invariants: the desired state is persisted before it is applied. A process is stopped only if [`core`] decides so or
 //! it fails to identify itself. Slots receive neither the daemon's environment nor its private key.
 
+mod bucket_probe;
 mod cells;
 pub mod config;
 pub mod core;

@@ -8,7 +8,9 @@ use futures_util::FutureExt as _;
 use squall_daemon::certs::{Client, DaemonCertificate, Identity, MaterialError, Peer, Server};
 use squall_daemon::config::TlsFiles;
 use squall_daemon::http::{self, Denied, Monitoring, Readiness};
+use squall_daemon::s3::S3;
 use squall_daemon::{Incoming, Machine, Network, Peers, Prober, accept_connections, chain};
+use squall_proto::internal::bucket_probe_server::BucketProbeServer;
 use squall_proto::internal::slot_live_server::SlotLiveServer;
 use squall_proto::internal::slot_logs_server::SlotLogsServer;
 use squall_proto::v1;
@@ -18,6 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use crate::bucket_probe::ProbeService;
 use crate::cells::Cells;
 use crate::config::WorkerConfig;
 use crate::core::Masters;
@@ -116,7 +119,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the worker cannot bind its addresses or use its data directory.
-    pub async fn start(config: WorkerConfig, secured: Secured) -> Result<Self, WorkerError> {
+    pub async fn start(config: WorkerConfig, secured: Secured, s3: Arc<dyn S3>) -> Result<Self, WorkerError> {
         let user = slot_user(&config)?;
         let store = Arc::new(Store::open(&config.data_dir, user)?);
         let (limits, limits_error) = limits(&config);
@@ -162,7 +165,7 @@ impl Node {
             settled: settled.clone(),
             was_connected: false,
         };
-        let services = slot_services(&store, ticket, secured.certificate.is_some());
+        let services = leader_services(&store, s3.clone(), ticket, secured.certificate.is_some());
         let token = config.token_file.clone().map(|file| (file, name.clone()));
         let parts = Parts {
             name: name.clone(),
@@ -171,7 +174,7 @@ impl Node {
             capacity: capacity(&config),
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
-            cells: Arc::new(Cells::new(name.clone(), peers.clone(), store.cells())),
+            cells: Arc::new(Cells::new(name.clone(), peers.clone(), s3, store.cells())),
             packages: Packages::new(store.packages(), peers, token, user.is_some()),
             user,
             limits,
@@ -338,19 +341,20 @@ fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
     Ok(user)
 }
 
-/// The request size limit. Requests contain only a few names.
+/// The request size limit. Requests contain only a few names or URLs.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 
-/// Creates the services through which the leader reads from slots.
-fn slot_services(store: &Arc<Store>, ticket: Ticket, tls: bool) -> (Logs, LiveRelay) {
-    (Logs::new(store.clone(), ticket.clone(), tls), LiveRelay::new(store.clone(), ticket, tls))
+/// Creates the services that only the leader may call.
+fn leader_services(store: &Arc<Store>, s3: Arc<dyn S3>, ticket: Ticket, tls: bool) -> (Logs, LiveRelay, ProbeService) {
+    let logs = Logs::new(store.clone(), ticket.clone(), tls);
+    (logs, LiveRelay::new(store.clone(), ticket.clone(), tls), ProbeService { s3, ticket, tls })
 }
 
 /// Answers liveness probes, and serves logs, taps and views to the leader.
 async fn serve_grpc(
     server: Server,
     incoming: Incoming,
-    (logs, live): (Logs, LiveRelay),
+    (logs, live, bucket): (Logs, LiveRelay, ProbeService),
     metrics: Metrics,
     stop: CancellationToken,
 ) -> Result<(), WorkerError> {
@@ -359,6 +363,7 @@ async fn serve_grpc(
     let served = squall_proto::Services::Only(&[
         squall_proto::internal::slot_logs_server::SERVICE_NAME,
         squall_proto::internal::slot_live_server::SERVICE_NAME,
+        squall_proto::internal::bucket_probe_server::SERVICE_NAME,
     ]);
     let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS, served);
     let refused = metrics.refused.get_or_create(&Kind { kind: "api" }).clone();
@@ -371,6 +376,7 @@ async fn serve_grpc(
         .add_service(reflection.1)
         .add_service(SlotLogsServer::new(logs).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(SlotLiveServer::new(live).max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(BucketProbeServer::new(bucket).max_decoding_message_size(MAX_REQUEST_BYTES))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
     let late = async {
         stop.cancelled().await;

@@ -1,4 +1,4 @@
-//! `squall masters`: manages membership, leadership and backups.
+//! `squall masters`: manages membership, leadership, backups and the cluster's bucket.
 
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
 use super::views::{self, Done};
-use super::{backup, offline};
+use super::{backup, bucket, offline};
 use crate::client::{Client, Session};
 use crate::error::CliError;
 use crate::output::{Table, View, master_role};
@@ -38,6 +38,11 @@ pub enum MastersCommand {
     Transfer {
         /// New leader [default: the most up-to-date master]
         to: Option<String>,
+    },
+    /// Keep large checkpoint files in a bucket, so that they bypass the masters
+    Bucket {
+        #[command(subcommand)]
+        command: Option<bucket::BucketCommand>,
     },
     /// Back up the cluster to a file or to S3
     Backup(backup::BackupArgs),
@@ -89,6 +94,9 @@ pub async fn run(command: &MastersCommand, session: &mut Session) -> Result<Exit
         MastersCommand::Remove { name } => remove(name, session).await,
         MastersCommand::Replace { name } => replace(name, session).await,
         MastersCommand::Transfer { to } => transfer(to.as_deref(), session).await,
+        MastersCommand::Bucket { command } => {
+            bucket::run(command.as_ref().unwrap_or(&Default::default()), session).await
+        }
         MastersCommand::Backup(args) => backup::run(args, session).await,
         MastersCommand::Restore(_) | MastersCommand::Recover(_) => {
             unreachable!("offline commands are dispatched earlier")

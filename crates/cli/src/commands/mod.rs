@@ -5,6 +5,7 @@ mod apply;
 mod autoscale;
 mod backup;
 mod blobs;
+mod bucket;
 mod certs;
 mod checkpoints;
 mod config;

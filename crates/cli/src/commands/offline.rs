@@ -24,6 +24,9 @@ pub struct RestoreArgs {
     /// Only verify a full backup, and show how each topology would start
     #[arg(long)]
     dry_run: bool,
+    /// Keep the cluster's bucket from a full backup; the new cluster uses another folder in it
+    #[arg(long = "bucket")]
+    keeps_bucket: bool,
     #[command(flatten)]
     secrets: SecretsArgs,
     #[command(flatten)]
@@ -44,7 +47,7 @@ pub struct RecoverArgs {
 
 /// Creates the data directory of a cluster's first master from a backup.
 pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError> {
-    let backup = on_runtime(Backup::open(&args.file, &args.bucket))?;
+    let backup = on_runtime(Backup::open(&args.file, &args.bucket, args.keeps_bucket))?;
     let secrets = args.secrets.read()?;
     if args.dry_run {
         let backup = backup.into_full(&args.file)?;

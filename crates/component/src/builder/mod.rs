@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, NEWEST_FORMAT, SAVEPOINT_ATTACHMENT as SAVEPOINT};
+use squall_types::cluster::checkpoint_files::{
+    FORMAT_WITH_LARGE_FILES, NEWEST_FORMAT, SAVEPOINT_ATTACHMENT as SAVEPOINT,
+};
 use squall_types::setting::Setting;
 use squall_types::topology::settings::WATERMARK_TIMEOUT;
 use squall_types::topology::{
@@ -75,7 +77,7 @@ impl TopologyBuilder {
     /// recreated, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
     pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
         self.topology.checkpoints = Some(checkpoints);
-        self.set(&NEWEST_FORMAT, FORMAT_WITH_RUNS)
+        self.set(&NEWEST_FORMAT, FORMAT_WITH_LARGE_FILES)
     }
 
     /// Sets how long a root may stay pending before it times out. Defaults to 30 s.

@@ -57,8 +57,8 @@ pub struct SealedTask {
 
 /// A message from a lane or a sink to [`Participant::serve`].
 pub enum LaneReport {
-    /// A file of the current checkpoint.
-    Part(Part),
+    /// Consecutive parts of a task's state or staged output in the current checkpoint. They may share a file.
+    Parts(Vec<Part>),
     /// The stored state of a task in the current checkpoint.
     Runs(Box<SealedTask>),
     /// A lane has saved its tasks. It has sent all their parts and runs.
@@ -229,6 +229,13 @@ impl Participant {
     /// Sends a report. It is dropped if the generation has ended.
     pub fn report(&self, report: LaneReport) {
         let _ = self.0.reports.send(report);
+    }
+
+    /// Hands parts of a section to the uploader.
+    pub fn upload(&self, parts: Vec<Part>) {
+        if !parts.is_empty() {
+            self.report(LaneReport::Parts(parts));
+        }
     }
 
     /// Reports that a task has something new to save or commit. Repeated calls between two barriers only read a flag.

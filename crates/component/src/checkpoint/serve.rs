@@ -1,7 +1,7 @@
 //! Runs a participant: passes commands to the lanes, transfers their files and combines their reports.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -11,12 +11,12 @@ use squall_types::{TaskId, codes, lock};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::format::{Part, RunWriter, TaskEntry};
+use super::format::{Pack, Packer, Part, Places, RunWriter, TaskEntry};
 use super::{Command, LaneReport, Outage, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
 use crate::metrics::UserMetricsExt as _;
 use crate::store::{Store, StoreError};
 
-/// The number of files or tasks that a slot uploads at once.
+/// The number of sections or tasks that a slot uploads at once.
 const UPLOADS: usize = 4;
 /// The interval at which a slot that is slow to answer a command reports the reason.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
@@ -30,6 +30,7 @@ struct Saving {
     entries: Vec<TaskEntry>,
     /// The uploaded runs, each in an entry that identifies its task.
     runs: Vec<TaskEntry>,
+    places: Places,
     pause_ns: u64,
     unassigned: bool,
     /// Whether [`Report::Passed`] has been sent.
@@ -39,8 +40,15 @@ struct Saving {
 /// Data to upload for the checkpoint in progress. The queue needs no limit, because only one checkpoint runs at a time
 /// and queued runs are not copied.
 enum Upload {
-    Part(Part),
+    Parts(Vec<Part>),
     Runs(Box<SealedTask>),
+}
+
+/// The result of an [`Upload`].
+enum Uploaded {
+    Parts(Places),
+    /// An entry that identifies the task, and has its runs.
+    Runs(Box<TaskEntry>),
 }
 
 /// The transient errors of uploads.
@@ -131,7 +139,8 @@ impl Participant {
                     Some(report) = lanes.recv() => server.receive(self, report),
                     Some(uploaded) = uploads.next() => {
                         match uploaded {
-                            Ok(runs) => server.saving.runs.extend(runs),
+                            Ok(Uploaded::Parts(places)) => server.saving.places.extend(places),
+                            Ok(Uploaded::Runs(entry)) => server.saving.runs.push(*entry),
                             Err(error) => self.fail(format!("{}: {error}", error.code())),
                         }
                         None
@@ -163,18 +172,23 @@ impl Participant {
     }
 }
 
-/// Uploads a file, or a task's new runs. In the second case, returns the task's entry with its runs.
+/// Uploads parts of a section, or a task's new runs.
 async fn upload(
     next: Upload,
     participant: &Participant,
     upload_errors: &Mutex<UploadErrors>,
-) -> Result<Option<TaskEntry>, StoreError> {
-    let store = participant.store();
+) -> Result<Uploaded, StoreError> {
+    let store = &**participant.store();
+    let upload = |pack| upload_file(pack, store, upload_errors);
     match next {
-        Upload::Part(part) => upload_part(part, store, upload_errors).await.map(|()| None),
+        Upload::Parts(parts) => {
+            let mut packer = Packer::new(store, upload);
+            packer.push(parts).await?;
+            packer.finish().await.map(Uploaded::Parts)
+        }
         Upload::Runs(task) => {
             let SealedTask { id, task, entry, sealed, allowance, uploaded } = *task;
-            let mut writer = RunWriter::new(id, task, |part| upload_part(part, store, upload_errors));
+            let mut writer = RunWriter::new(id, task, store, upload);
             writer.reuses_from = participant.progress().reuses_from;
             let runs = writer.write(sealed, allowance).await?;
             uploaded.add(writer.uploaded as u64);
@@ -183,17 +197,13 @@ async fn upload(
                 // A large merged run is uploaded over several checkpoints.
                 participant.mark_changed();
             }
-            Ok(Some(TaskEntry { runs, ..entry }))
+            Ok(Uploaded::Runs(Box::new(TaskEntry { runs, ..entry })))
         }
     }
 }
 
 /// Uploads a file, and retries while the store is unavailable or full.
-async fn upload_part(
-    part: Part,
-    store: &Arc<dyn Store>,
-    upload_errors: &Mutex<UploadErrors>,
-) -> Result<(), StoreError> {
+async fn upload_file(pack: Pack, store: &dyn Store, upload_errors: &Mutex<UploadErrors>) -> Result<(), StoreError> {
     let mut is_blocked = false;
     let mut record = |error: &StoreError| {
         let is_newly_blocked =
@@ -205,8 +215,7 @@ async fn upload_part(
         (upload_errors.error, upload_errors.blocked) =
             (Some(error.to_string()), upload_errors.blocked + usize::from(is_newly_blocked));
     };
-    let (name, file) = part.into_file(&**store);
-    let result = retry!(store.put_file(&name, file.clone()), &mut record);
+    let result = retry!(pack.put(store), &mut record);
     lock(upload_errors).blocked -= usize::from(is_blocked);
     result
 }
@@ -228,7 +237,7 @@ impl Server {
     /// Records a lane's report. Returns a report that must be passed on at once.
     fn receive(&mut self, participant: &Participant, report: LaneReport) -> Option<Report> {
         match report {
-            LaneReport::Part(part) => self.uploads.push_back(Upload::Part(part)),
+            LaneReport::Parts(parts) => self.uploads.push_back(Upload::Parts(parts)),
             LaneReport::Runs(task) => self.uploads.push_back(Upload::Runs(task)),
             LaneReport::Saved { entries, pause_ns, all_assigned } => {
                 self.saving.lanes += 1;
@@ -263,7 +272,10 @@ impl Server {
         let all_sinks = self.sinks.len() == members.sinks.len();
         let report = match self.pending? {
             Command::Barrier { checkpoint, .. } if uploaded && self.saving.lanes == members.lanes.len() => {
-                let Saving { mut entries, runs, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
+                let Saving { mut entries, runs, places, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
+                for entry in &mut entries {
+                    entry.relocate(&places);
+                }
                 for saved in runs {
                     let is_own = |it: &&mut TaskEntry| it.index == saved.index && it.component == saved.component;
                     entries.iter_mut().find(is_own).expect("a lane reports an entry for each task").runs = saved.runs;

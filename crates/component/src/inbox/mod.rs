@@ -65,23 +65,38 @@ pub struct Bound {
     pub bytes: usize,
     /// The maximum queued work in nanoseconds. One batch is always allowed.
     pub work_ns: u64,
+    /// The lowest row limit that `work_ns` can cause.
+    pub min_rows: usize,
+    /// The number of tasks in all slots that send to the receiving lane.
+    pub senders: u32,
 }
 
 impl Bound {
-    /// The lowest row limit that `work_ns` can cause.
-    const MIN_ROWS: usize = 64;
     /// The number of recycled messages to keep. It is the number of full batches that fit in the default bound, so a
     /// sender that runs ahead of its receiver does not allocate.
     const SPARE: usize = 20;
     /// The maximum bytes in recycled messages that their senders have yet to empty.
     const FULL: usize = 512 << 10;
     /// The default bound: 4,096 rows, 8 MiB, or 2 ms of work.
-    pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000 };
+    pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000, min_rows: 64, senders: 1 };
+
+    /// Returns the bound of a lane to which this many tasks send.
+    #[must_use]
+    pub fn of_lane(self, senders: u32) -> Self {
+        Self { senders: senders.max(1), ..self }
+    }
+
+    /// Returns the bound of a proxy for that lane. Each slot has one, and a barrier waits for the rows in all of them.
+    #[must_use]
+    pub fn of_proxy(self, senders: u32) -> Self {
+        let lane = self.of_lane(senders);
+        Self { min_rows: self.min_rows.div_ceil(lane.senders as usize), ..lane }
+    }
 
     fn rows_at(&self, row_cost_ns: u32) -> usize {
         match u64::from(row_cost_ns) {
             0 => self.rows,
-            cost => usize::try_from(self.work_ns / cost).unwrap_or(usize::MAX).clamp(Self::MIN_ROWS, self.rows),
+            cost => usize::try_from(self.work_ns / cost).unwrap_or(usize::MAX).clamp(self.min_rows, self.rows),
         }
     }
 }
@@ -157,6 +172,7 @@ pub struct Inbox<T> {
     /// Rows queued or being worked on, for senders that choose by load.
     queued_rows: AtomicU32,
     row_cost_ns: AtomicU32,
+    sender_cost_ns: AtomicU32,
     /// Replaces the bound's `work_ns`.
     work_ns: AtomicU64,
     blocked_ns: AtomicU64,
@@ -194,6 +210,7 @@ impl<T: Message> Inbox<T> {
             bound,
             queued_rows: AtomicU32::new(0),
             row_cost_ns: AtomicU32::new(0),
+            sender_cost_ns: AtomicU32::new(0),
             work_ns: AtomicU64::new(bound.work_ns),
             blocked_ns: AtomicU64::new(0),
         }
@@ -511,7 +528,23 @@ impl<T: Message> Inbox<T> {
 
     /// Sets the receiver's cost per row.
     pub fn set_row_cost_ns(&self, ns: u32) {
-        self.row_cost_ns.store(ns, Relaxed);
+        self.set_costs_ns(ns, 0);
+    }
+
+    /// Sets the costs per row of a remote lane, and of the link to it. The link's includes the wait for other senders.
+    pub fn set_costs_ns(&self, lane_ns: u32, link_ns: u32) {
+        self.row_cost_ns.store(lane_ns.max(link_ns), Relaxed);
+        self.sender_cost_ns.store(lane_ns.saturating_mul(self.bound.senders).max(link_ns), Relaxed);
+    }
+
+    /// Returns the time between two rows of one sender while all senders are busy, or 0 if unknown.
+    pub fn sender_cost_ns(&self) -> u32 {
+        self.sender_cost_ns.load(Relaxed)
+    }
+
+    /// Returns the [number of tasks](Bound::senders) that send to the receiving lane.
+    pub fn senders(&self) -> u32 {
+        self.bound.senders
     }
 
     /// Changes the [maximum queued work](Bound::work_ns).

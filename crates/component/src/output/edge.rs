@@ -129,6 +129,8 @@ impl Edge {
             dealer.end_run();
             passes_on = self.places.len() > 1 && !self.has_pinned_rows;
         }
+
+        let policy = policy.for_fan_out(self.targets.len());
         let mut blocked = None;
         for target in &mut self.targets {
             blocked = target.flush(now_ns, policy, wake).or(blocked);

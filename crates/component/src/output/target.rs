@@ -78,6 +78,22 @@ impl FlushPolicy {
 }
 
 impl FlushPolicy {
+    /// Returns the policy for an edge with this many receiving lanes. Each gets a small part of the rows, so its batch
+    /// needs more time to fill. A lane that runs out of input still sends everything at once.
+    #[inline]
+    #[must_use]
+    pub fn for_fan_out(self, targets: usize) -> Self {
+        const TARGETS_PER_AGE: u64 = 4;
+        const MAX_AGES: u64 = 50;
+
+        let factor = (targets as u64 / TARGETS_PER_AGE).clamp(1, MAX_AGES);
+        match self {
+            Self::Busy(age) => Self::Busy(age.saturating_mul(factor)),
+            Self::Older(age) => Self::Older(age.saturating_mul(factor)),
+            Self::All => Self::All,
+        }
+    }
+
     /// Returns the condition on which this policy wakes receivers.
     #[inline]
     pub fn wake(self) -> WakeReceiver {

@@ -46,15 +46,19 @@ impl Keys {
         ]))
     }
 
-    /// Converts an error of the client. A service may quote the request, so the secrets are removed.
-    pub(super) fn explain(&self, url: &str, error: &object_store::Error) -> StoreError {
+    /// Describes an error of the client. A service may quote the request, so the secrets are removed.
+    fn cause_of(&self, error: &object_store::Error) -> String {
         let mut text = describe(error);
-        let is_full = ["QuotaExceeded", "507 Insufficient Storage"].iter().any(|sign| text.contains(sign));
         for secret in self.0[1..].iter().flatten() {
             text = text.replace(secret, "<hidden>");
         }
-        let text = text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_MESSAGE_CHARS);
-        let text: String = text.collect();
+        text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_MESSAGE_CHARS).collect()
+    }
+
+    /// Converts an error of the client to one without secrets.
+    pub(super) fn explain(&self, url: &str, error: &object_store::Error) -> StoreError {
+        let text = self.cause_of(error);
+        let is_full = ["QuotaExceeded", "507 Insufficient Storage"].iter().any(|sign| text.contains(sign));
         match error {
             _ if is_full => {
                 StoreError::unavailable(format!("{url} is full: {text}")).with_code(codes::CHECKPOINT_STORE_FULL)
@@ -143,6 +147,11 @@ impl S3Client {
     /// Converts an error of the client to one without secrets.
     pub fn explain(&self, error: &object_store::Error) -> StoreError {
         self.keys.explain(&self.settings.url, error)
+    }
+
+    /// Like [`explain`](Self::explain), but gives only the cause.
+    pub fn cause_of(&self, error: &object_store::Error) -> String {
+        self.keys.cause_of(error)
     }
 }
 

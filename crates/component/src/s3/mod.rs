@@ -4,6 +4,8 @@
 mod client;
 mod settings;
 #[cfg(feature = "s3")]
+mod signed;
+#[cfg(feature = "s3")]
 mod store;
 #[cfg(feature = "s3")]
 mod transport;
@@ -18,6 +20,8 @@ use crate::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 #[cfg(feature = "s3")]
 pub use client::S3Client;
 pub use settings::S3Store;
+#[cfg(feature = "s3")]
+pub use signed::SignedUrls;
 
 /// Returns the topology's S3 store, if it has one. Nothing is contacted until the store is used.
 pub(crate) fn external(topology: &Topology) -> Option<External> {

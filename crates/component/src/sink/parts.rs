@@ -15,7 +15,7 @@ use squall_engine::state::{StateValue, decode_value, encode_around, encode_value
 use squall_types::KeyGroup;
 
 use super::{Sink, SinkError, StagingArea, staging};
-use crate::checkpoint::format::{Part, Section, SectionReader, SectionWriter};
+use crate::checkpoint::format::{Pack, Packer, Part, Places, Section, SectionReader, SectionWriter};
 use crate::checkpoint::{STATE_FAILED, retry};
 use crate::health::HealthReporter;
 use crate::store::{Store, StoreError};
@@ -46,6 +46,7 @@ pub(super) fn encode<S: Sink>(staged: &Arc<S::Staged>) -> Result<Vec<Bytes>, Str
 /// Writes the parts of one checkpoint.
 pub(super) struct PartWriter {
     section: SectionWriter,
+    places: Places,
     store: Arc<dyn Store>,
     health: HealthReporter,
 }
@@ -53,30 +54,46 @@ pub(super) struct PartWriter {
 impl PartWriter {
     pub fn new(mut section: SectionWriter, store: Arc<dyn Store>, health: HealthReporter) -> Self {
         section.push(GROUP, &[]);
-        Self { section, store, health }
+        Self { section, places: Places::default(), store, health }
     }
 
     /// Adds an encoded part, and waits for its upload, so that a slow store causes back-pressure.
     pub async fn push(&mut self, pieces: Vec<Bytes>) -> Result<(), String> {
         self.section.push_shared(GROUP, pieces);
-        for file in self.section.take_parts() {
-            let mut has_failed = false;
-            let mut report = |error: &StoreError| {
-                has_failed = true;
-                self.health.problem(&format!("cannot upload staged output: {}: {error}", error.code()));
-            };
-            retry!(file.upload(&*self.store), &mut report).map_err(|error| format!("{}: {error}", error.code()))?;
-            if has_failed {
-                self.health.clear();
-            }
-        }
+
+        let upload = async {
+            let mut packer = Packer::new(&*self.store, |pack| upload(pack, &*self.store, &self.health));
+            packer.push(self.section.take_parts()).await?;
+            packer.finish().await
+        };
+        let places = upload.await.map_err(|error| format!("{}: {error}", error.code()))?;
+        self.places.extend(places);
         Ok(())
     }
 
-    /// Returns the section, and the files that have yet to be uploaded.
+    /// Returns the section, and its last part if that has yet to be uploaded. A single part gets a file of its own, so
+    /// the section is final.
     pub fn finish(self) -> (Section, Vec<Part>) {
-        self.section.finish()
+        let (mut section, parts) = self.section.finish();
+        debug_assert!(parts.len() <= 1, "each push uploads the full parts");
+        self.places.apply(&mut section);
+        (section, parts)
     }
+}
+
+/// Uploads a file, and reports a problem for as long as that fails.
+async fn upload(pack: Pack, store: &dyn Store, health: &HealthReporter) -> Result<(), StoreError> {
+    let mut has_failed = false;
+    let mut report = |error: &StoreError| {
+        has_failed = true;
+        health.problem(&format!("cannot upload staged output: {}: {error}", error.code()));
+    };
+    retry!(pack.put(store), &mut report)?;
+
+    if has_failed {
+        health.clear();
+    }
+    Ok(())
 }
 
 /// The parts of one checkpoint's output, for [`Sink::commit_parts`](super::Sink::commit_parts). They are read from the

@@ -159,7 +159,7 @@ impl Reconciler {
         }
 
         let (section, files) = self.parts.take().map(PartWriter::finish).unwrap_or_default();
-        files.into_iter().for_each(|file| self.checkpoints.participant.report(LaneReport::Part(file)));
+        self.checkpoints.participant.upload(files);
 
         self.next = checkpoint + 1;
         self.has_saved = self.collects;

@@ -69,7 +69,7 @@ impl SinkCheckpoints {
                 (writer.finish(), Some(staged))
             }
         };
-        files.into_iter().for_each(|file| self.participant.report(LaneReport::Part(file)));
+        self.participant.upload(files);
         let output = whole.map_or_else(|| Output::Parts(section.clone()), Output::Whole);
         Ok((section, output))
     }

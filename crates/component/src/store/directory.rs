@@ -9,7 +9,8 @@
 
 use std::fmt::Write as _;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -54,15 +55,26 @@ impl Directory {
         is_valid_name(name).then(|| self.path.join(FILES).join(name)).ok_or_else(invalid)
     }
 
-    fn put_file(&self, file: &Path, data: &[u8]) -> io::Result<()> {
+    fn create_files_folder(&self) -> io::Result<()> {
         let folder = self.path.join(FILES);
         if !folder.is_dir() {
             create_private(&folder)?;
             sync(&self.path)?;
         }
+        Ok(())
+    }
+
+    fn put_file(&self, file: &Path, pieces: &[Bytes]) -> io::Result<()> {
+        self.create_files_folder()?;
         let temporary = file.with_extension(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
         // A full disk must not stay full because of the failed write.
-        replace(file, &temporary, data).inspect_err(|_| drop(fs::remove_file(&temporary)))
+        replace(file, &temporary, pieces).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+
+    fn link_file(&self, file: &Path, original: &Path) -> io::Result<()> {
+        self.create_files_folder()?;
+        fs::hard_link(original, file)?;
+        File::open(file)?.sync_all()
     }
 
     /// Makes the names of the checkpoint files durable.
@@ -244,11 +256,40 @@ impl Store for DirectoryStore {
         true
     }
 
+    fn takes_large_files(&self) -> bool {
+        true
+    }
+
     fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        self.put_large_file(name, vec![data])
+    }
+
+    fn put_large_file<'a>(&'a self, name: &'a str, pieces: Vec<Bytes>) -> StoreFuture<'a, ()> {
         let file = self.0.file(name);
         self.blocking(move |directory| {
             let file = file?;
-            directory.put_file(&file, &data).map_err(|error| failed("write", &file, &error))
+            directory.put_file(&file, &pieces).map_err(|error| failed("write", &file, &error))
+        })
+    }
+
+    fn link_file<'a>(&'a self, name: &'a str, path: &'a Path) -> StoreFuture<'a, ()> {
+        let file = self.0.file(name);
+        let original = path.to_owned();
+        self.blocking(move |directory| {
+            let file = file?;
+            directory.link_file(&file, &original).map_err(|error| failed("link", &file, &error))
+        })
+    }
+
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Option<Bytes>> {
+        let file = self.0.file(name);
+        self.blocking(move |_| {
+            let file = file?;
+            match read_range(&file, &range) {
+                Ok(data) => Ok(Some(data.into())),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(failed("read", &file, &error)),
+            }
         })
     }
 
@@ -280,6 +321,16 @@ impl Store for DirectoryStore {
             })
         })
     }
+}
+
+fn read_range(path: &Path, range: &Range<u64>) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
+    file.seek(SeekFrom::Start(range.start))?;
+
+    let mut data = Vec::with_capacity(length as usize);
+    file.take(length).read_to_end(&mut data)?;
+    Ok(data)
 }
 
 fn failed(verb: &str, path: &Path, error: &io::Error) -> StoreError {
@@ -335,18 +386,20 @@ fn read(file: &Path) -> Result<Option<Cell>, StoreError> {
 const UNCACHED_BYTES: usize = 256 << 10;
 
 fn write_cell(directory: &Path, file: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let written = replace(file, &file.with_extension("tmp"), bytes).and_then(|()| sync(directory));
+    let written = replace(file, &file.with_extension("tmp"), &[bytes]).and_then(|()| sync(directory));
     written.map_err(|error| failed("write", file, &error))
 }
 
 /// Replaces a file atomically. The change is durable once its directory is synced.
-fn replace(file: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace(file: &Path, temporary: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let mut out = File::create(temporary)?;
-    out.write_all(bytes)?;
+    for piece in pieces {
+        out.write_all(piece.as_ref())?;
+    }
     out.sync_all()?;
     // Large files are rarely read again. Freeing their pages lets the next write reuse them, and keeps input cached.
     #[cfg(target_os = "linux")]
-    if bytes.len() >= UNCACHED_BYTES {
+    if pieces.iter().map(|piece| piece.as_ref().len()).sum::<usize>() >= UNCACHED_BYTES {
         let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
     }
     fs::rename(temporary, file)

@@ -40,6 +40,10 @@ impl Store for MemoryStore {
         Box::pin(ready(Ok(lock(&self.files).get(name).cloned())))
     }
 
+    fn takes_large_files(&self) -> bool {
+        true
+    }
+
     fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
         Box::pin(ready(Ok(lock(&self.files).keys().cloned().collect())))
     }

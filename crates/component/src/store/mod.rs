@@ -8,7 +8,8 @@ mod memory;
 
 use std::future::{Future, ready};
 use std::io;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 pub use bytes::Bytes;
@@ -47,6 +48,29 @@ pub trait Store: Send + Sync + 'static {
         no_files()
     }
 
+    /// Returns `true` if checkpoints may now use [`put_large_file`](Self::put_large_file) and
+    /// [`link_file`](Self::link_file). Releases before 0.5 cannot read such checkpoints.
+    fn takes_large_files(&self) -> bool {
+        false
+    }
+
+    /// Like [`put_file`](Self::put_file), for a file of at most 10 MiB that consists of `pieces`.
+    fn put_large_file<'a>(&'a self, name: &'a str, pieces: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        self.put_file(name, pieces.concat().into())
+    }
+
+    /// Like [`put_file`](Self::put_file), but shares the content of a local file that will not change any more.
+    ///
+    /// After an error, the caller copies the content instead. Only local stores can do this.
+    fn link_file<'a>(&'a self, _name: &'a str, _path: &'a Path) -> StoreFuture<'a, ()> {
+        Box::pin(ready(Err(StoreError::permanent("this store cannot link files"))))
+    }
+
+    /// Returns a range of a file's content, cut off at its end, or `None` if the file does not exist.
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(async move { Ok(self.get_file(name).await?.map(|file| slice(&file, &range))) })
+    }
+
     /// Returns the names of the files, in any order. It includes every file whose write has returned.
     fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
         no_files()
@@ -67,6 +91,12 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// Returns the shortest time between periodic checkpoints that the store can serve now.
+    #[doc(hidden)]
+    fn least_interval(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Returns `true` if the files stay on this machine.
     #[doc(hidden)]
     fn is_local(&self) -> bool {
@@ -78,6 +108,12 @@ pub trait Store: Send + Sync + 'static {
     fn state_folder(&self) -> Option<PathBuf> {
         None
     }
+}
+
+/// Returns the bytes of a range that lie within `file`.
+pub(crate) fn slice(file: &Bytes, range: &Range<u64>) -> Bytes {
+    let end = range.end.min(file.len() as u64);
+    file.slice(range.start.min(end) as usize..end as usize)
 }
 
 fn no_files<'a, T: Send + 'a>() -> StoreFuture<'a, T> {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{SecretName, TopologyName, WorkerName};
 
+use super::bucket::BucketChange;
 use super::model::{Daemons, Deletion, LogLevel, Runtime};
 use crate::line::Line;
 
@@ -37,6 +38,8 @@ pub enum RegistryEvent {
     SecretFailed(TopologyName, SecretName, Line),
     /// All topologies work with a secret's latest value, and the previous one is erased.
     SecretRolledOut(SecretName),
+    /// The bucket with this URL has changed.
+    Bucket(Line, BucketChange),
 }
 
 impl RegistryEvent {
@@ -55,6 +58,10 @@ impl RegistryEvent {
             Self::CheckpointDeleted(..) => "checkpoint-deleted",
             Self::SecretFailed(..) => "secret-failed",
             Self::SecretRolledOut(_) => "secret-rolled-out",
+            Self::Bucket(_, BucketChange::Set) => "bucket-set",
+            Self::Bucket(_, BucketChange::Removing) => "bucket-removing",
+            Self::Bucket(_, BucketChange::Removed | BucketChange::Abandoned) => "bucket-removed",
+            Self::Bucket(_, BucketChange::Pruned) => "bucket-pruned",
         }
     }
 
@@ -76,6 +83,13 @@ impl fmt::Display for RegistryEvent {
                 write!(f, "{name} returned to the previous value of secret {secret}: {cause}")
             }
             Self::SecretRolledOut(name) => write!(f, "the previous value of secret {name} was erased"),
+            Self::Bucket(url, change) => match change {
+                BucketChange::Set => write!(f, "large checkpoint files go to {url}"),
+                BucketChange::Removing => write!(f, "the files in {url} are being copied to the masters"),
+                BucketChange::Removed => write!(f, "the masters have the files of {url}, and no longer use it"),
+                BucketChange::Abandoned => write!(f, "{url} was removed, and its files were given up"),
+                BucketChange::Pruned => write!(f, "unused files of earlier epochs may be deleted from {url}"),
+            },
             Self::SecretGranted(name, secret) => write!(f, "new processes of {name} get secret {secret}"),
             Self::Restarted(name, None) => write!(f, "{name} was restarted"),
             Self::Restarted(name, Some(secret)) => write!(f, "{name} was restarted, because secret {secret} changed"),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, SlotId, TopologyName, UnixMillis, WorkerName};
 
+use super::bucket::BucketCommand;
 use super::rollout::{NewSecret, SecretKeyId, SecretSteps};
 use crate::line::Line;
 use crate::token::SecretHash;
@@ -51,6 +52,8 @@ pub enum RegistryCommand {
     RollOutSecret(NewSecret),
     /// Advances the roll-out of secrets in one topology. Proposed by the leader.
     StepSecrets(SecretSteps),
+    /// Changes the cluster's bucket.
+    Bucket(BucketCommand),
 }
 
 /// The address at which a slot's process answers probes.

@@ -1,8 +1,8 @@
 //! The reasons for which the registry refuses a command.
 
 use serde::{Deserialize, Serialize};
-use squall_types::Code;
 use squall_types::cluster::{SecretName, TopologyName, WorkerName};
+use squall_types::{Code, codes};
 
 /// A refused change of the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -31,6 +31,12 @@ pub enum RegistryRefusal {
     /// The node's master is still a member.
     #[error("{0} is one of the cluster's masters")]
     NodeIsMember(WorkerName),
+    /// The cluster has no bucket.
+    #[error("the cluster has no bucket")]
+    NoBucket,
+    /// A topology has files in the bucket, whose URL was to change.
+    #[error("{0} has checkpoint files in the current bucket, so its URL cannot change")]
+    BucketInUse(TopologyName),
 }
 
 impl RegistryRefusal {
@@ -43,6 +49,7 @@ impl RegistryRefusal {
             | Self::NodeKeyUnusable
             | Self::UnknownNode(_)
             | Self::NodeIsMember(_) => Code::new(6220),
+            Self::NoBucket | Self::BucketInUse(_) => codes::BUCKET_CHANGE_REFUSED,
         }
     }
 
@@ -60,6 +67,10 @@ impl RegistryRefusal {
             Self::NodeKeyUnusable => "join with a new token and an empty --dir",
             Self::UnknownNode(_) => "list the nodes with `squall workers`",
             Self::NodeIsMember(_) => "first run `squall masters remove NAME`",
+            Self::NoBucket => "set one with `squall masters bucket set s3://BUCKET/PREFIX`",
+            Self::BucketInUse(_) => {
+                "check the URL with `squall masters bucket`, or first run `squall masters bucket remove`"
+            }
         }
     }
 }

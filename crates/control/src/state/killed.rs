@@ -29,6 +29,12 @@ impl HeadSummary {
         let json = head.get(HEAD_PREFIX..head.len().checked_sub(HEAD_SUFFIX)?)?;
         serde_json::from_slice(json).ok()
     }
+
+    /// Returns the format of a head's latest checkpoint. Heads record it only if it is above 5.
+    pub fn latest_format(head: &[u8]) -> Option<u64> {
+        let json = head.get(HEAD_PREFIX..head.len().checked_sub(HEAD_SUFFIX)?)?;
+        serde_json::from_slice::<serde_json::Value>(json).ok()?["latest"]["format"].as_u64()
+    }
 }
 
 impl State {

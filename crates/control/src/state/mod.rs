@@ -3,6 +3,7 @@
 mod apply;
 mod assign;
 mod blobs;
+mod bucket;
 mod cells;
 mod clock;
 mod compatibility;
@@ -34,6 +35,7 @@ use squall_types::cluster::{
 };
 
 use crate::log::EventLog;
+use crate::registry::Bucket;
 use crate::requests::Requests;
 use crate::token::Tokens;
 use crate::{Command, EventKind, Refusal, Supported};
@@ -113,6 +115,9 @@ pub struct State {
     /// Written after the registry unless there are none, as is always so before level 10.
     #[serde(skip)]
     rollouts: Rollouts,
+    /// Written after the roll-outs if there is one, which is never so before level 11.
+    #[serde(skip)]
+    bucket: Option<Bucket>,
     /// The owner of each slot, derived from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -163,6 +168,7 @@ impl<'de> Deserialize<'de> for State {
             scalings: Scalings::new(),
             registry: Registry::default(),
             rollouts: Rollouts::new(),
+            bucket: None,
         })
     }
 }
@@ -193,16 +199,16 @@ impl State {
             scalings: Scalings::new(),
             registry: Registry::default(),
             rollouts: Rollouts::new(),
+            bucket: None,
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
-        let Self { changes, upgrades, slot_history, cells, scalings, registry, rollouts, .. } = self;
-        // A roll-out belongs to a secret, so the registry is not empty if there is one.
-        let rollouts = (!rollouts.is_empty()).then_some(rollouts);
-        let registry = (!registry.is_empty()).then_some(registry);
+        let Self { changes, upgrades, slot_history, cells, scalings, registry, rollouts, bucket, .. } = self;
+        let rollouts = (!rollouts.is_empty() || bucket.is_some()).then_some(rollouts);
+        let registry = (!registry.is_empty() || rollouts.is_some()).then_some(registry);
         let scalings = (!scalings.is_empty() || registry.is_some()).then_some(scalings);
         let cells = (!cells.is_empty() || scalings.is_some()).then_some(cells);
         let slot_history = (!slot_history.is_empty() || cells.is_some()).then_some(slot_history);
@@ -215,13 +221,21 @@ impl State {
             scalings,
             registry,
             rollouts,
+            bucket: bucket.as_ref(),
         })
+    }
+
+    /// Adds the decoded bucket, before all other sections. Returns `false` if the feature level has none.
+    pub(crate) fn add_bucket(&mut self, bucket: Bucket) -> bool {
+        self.bucket = Some(bucket);
+        self.level >= Supported::LARGE_FILES
     }
 
     /// Adds the decoded roll-outs, after all other sections. Returns `false` if they contradict the rest of the state.
     pub(crate) fn add_rollouts(&mut self, rollouts: Rollouts) -> bool {
         self.rollouts = rollouts;
-        self.level >= Supported::SECRET_TRIALS && !self.rollouts.is_empty() && self.rollouts_are_consistent()
+        let is_canonical = !self.rollouts.is_empty() || self.bucket.is_some();
+        self.level >= Supported::SECRET_TRIALS && is_canonical && self.rollouts_are_consistent()
     }
 
     /// Adds decoded trailing sections. Returns `false` if they are not canonical or contradict the rest of the state.
@@ -242,7 +256,8 @@ impl State {
             (None, None, None) => !changes.is_empty(),
         };
         let is_canonical = scalings.as_ref().map_or(is_canonical, |scalings| !scalings.is_empty());
-        let is_canonical = registry.as_ref().map_or(is_canonical, |registry| !registry.is_empty());
+        let is_canonical =
+            registry.as_ref().map_or(is_canonical, |registry| !registry.is_empty()) || self.bucket.is_some();
 
         self.registry = registry.unwrap_or_default();
         (self.cells, self.scalings) = (cells.unwrap_or_default(), scalings.unwrap_or_default());
@@ -293,12 +308,13 @@ pub(crate) struct TrailingSections<'s> {
     scalings: Option<&'s Scalings>,
     registry: Option<&'s Registry>,
     rollouts: Option<&'s Rollouts>,
+    bucket: Option<&'s Bucket>,
 }
 
 impl Serialize for TrailingSections<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Postcard writes the elements of a tuple one after another, without their number.
-        let mut sections = serializer.serialize_tuple(7)?;
+        let mut sections = serializer.serialize_tuple(8)?;
         sections.serialize_element(self.changes)?;
         self.upgrades.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.slot_history.iter().try_for_each(|it| sections.serialize_element(it))?;
@@ -306,6 +322,7 @@ impl Serialize for TrailingSections<'_> {
         self.scalings.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.registry.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.rollouts.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.bucket.iter().try_for_each(|it| sections.serialize_element(it))?;
         sections.end()
     }
 }

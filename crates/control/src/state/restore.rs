@@ -28,6 +28,10 @@ impl State {
         self.registry.nodes.clear();
         self.registry.join_tokens.clear();
         self.registry.slot_addresses.clear();
+        // The files of the new cluster have other keys.
+        if let Some(bucket) = &mut self.bucket {
+            bucket.marks.clear();
+        }
 
         self.changes.clear();
         self.end_upgrades();

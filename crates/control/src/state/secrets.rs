@@ -7,7 +7,7 @@ use squall_types::cluster::{SecretName, TopologyName};
 use super::registry::Applied;
 use super::topologies::check_limit;
 use super::{Deployed, State};
-use crate::registry::{RegistryEvent, RegistryRefusal, SecretKeyId, StoredSecret};
+use crate::registry::{BucketCredentials, RegistryEvent, RegistryRefusal, SecretKeyId, StoredSecret};
 use crate::{Limit, Refusal};
 
 const MAX_SECRETS: usize = 4_096;
@@ -25,6 +25,12 @@ impl State {
         &self.registry.secrets
     }
 
+    /// Returns the number of encrypted values: the secrets, and the key of the cluster's bucket.
+    pub fn sealed_values(&self) -> usize {
+        let credentials = self.bucket().map(|bucket| &bucket.settings.credentials);
+        self.secrets().len() + usize::from(matches!(credentials, Some(BucketCredentials::Key { .. })))
+    }
+
     /// Returns the secrets that a topology gets.
     pub fn secrets_of(&self, topology: &TopologyName) -> impl Iterator<Item = (&SecretName, &StoredSecret)> {
         self.registry.secrets.iter().filter(move |(_, secret)| secret.topologies.contains(topology))
@@ -35,10 +41,14 @@ impl State {
         self.registry.secret_key = None;
         self.registry.secrets.clear();
         self.rollouts.clear();
+
+        if let Some(bucket) = self.bucket.as_mut().filter(|it| it.settings.credentials != BucketCredentials::Instance) {
+            bucket.settings.credentials = BucketCredentials::Discarded;
+        }
     }
 
     pub(super) fn use_secret_key(&mut self, key: SecretKeyId) -> Applied {
-        if self.secret_key() != Some(key) && !self.secrets().is_empty() {
+        if self.secret_key() != Some(key) && self.sealed_values() > 0 {
             return Err(RegistryRefusal::OtherSecretKey.into());
         }
 

@@ -95,6 +95,15 @@ fn commands_of_level_10_keep_their_encoding() {
 }
 
 #[test]
+fn commands_of_level_11_keep_their_encoding() {
+    let mut log = Log::new();
+    let commands = crate::bucket::samples();
+
+    assert!(commands.iter().all(|command| command.level() == FeatureLevel::new(11)));
+    matches_golden("commands-11.txt", commands.into_iter().map(|command| log.envelope(command)).collect());
+}
+
+#[test]
 fn commands_of_level_7_keep_their_encoding() {
     let mut log = Log::new();
     assert!(samples::level_7().iter().all(|command| command.level() == FeatureLevel::new(7)));

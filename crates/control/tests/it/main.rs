@@ -4,6 +4,7 @@
 
 mod assign;
 mod attachments;
+mod bucket;
 mod cells;
 mod clock;
 mod cluster;

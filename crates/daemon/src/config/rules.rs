@@ -59,6 +59,12 @@ pub enum Violation {
         /// The configured limit.
         message: Size,
     },
+    /// The write limit is too low for a checkpoint to end in time.
+    #[error("limits.checkpoint_writes ({writes}) is less than 1MiB")]
+    WritesTooSlow {
+        /// The configured limit.
+        writes: Size,
+    },
     /// A master is listed twice.
     #[error("masters lists {address} twice")]
     RepeatedMaster {
@@ -104,6 +110,7 @@ impl Violation {
             | Self::TimeoutTooShort { .. }
             | Self::NoPause { .. }
             | Self::MessageTooShort { .. }
+            | Self::WritesTooSlow { .. }
             | Self::RepeatedMaster { .. }
             | Self::NoMasters
             | Self::TooManySlots { .. }
@@ -125,6 +132,7 @@ impl Violation {
             Self::TimeoutTooShort { .. } => "raise workers.dead_after, or lower workers.heartbeat",
             Self::NoPause { .. } => "raise workers.heartbeat; 500ms is the default",
             Self::MessageTooShort { .. } => "raise limits.message; 8MiB is the default",
+            Self::WritesTooSlow { .. } => "raise limits.checkpoint_writes; 128MiB is the default",
             Self::RepeatedMaster { .. } => "list each master once",
             Self::NoMasters => "list at least one master, such as masters = [\"127.0.0.1:7400\"]",
             Self::TooManySlots { .. } => "lower slots.count; one slot can run many executors",

@@ -107,6 +107,8 @@ pub struct Coordinator {
     has_output: bool,
     /// The interval while output waits, if the next checkpoint may be early.
     early_ns: Option<u64>,
+    /// The shortest interval that the store can serve.
+    least_ns: u64,
     stopping: bool,
     /// The reason for which the generation ends. Set once its last barrier has been sent.
     ending: Option<Ended>,
@@ -130,6 +132,7 @@ impl Coordinator {
             requested: false,
             has_output: false,
             early_ns: None,
+            least_ns: 0,
             stopping: false,
             ending: None,
         }
@@ -178,6 +181,11 @@ impl Coordinator {
     pub fn allow_early(&mut self, least_ns: u64, bytes: u64, pause_ns: u64) {
         let by_cost = bytes.saturating_mul(EARLY_NS_PER_BYTE).max(pause_ns.saturating_mul(PAUSE_FACTOR));
         self.early_ns = Some(by_cost.max(least_ns).max(MIN_EARLY_NS));
+    }
+
+    /// Keeps periodic and early checkpoints at least this far apart, because the store is busy.
+    pub fn stretch(&mut self, least_ns: u64) {
+        self.least_ns = least_ns;
     }
 
     /// Makes the next checkpoint the last one, and begins it as soon as possible.
@@ -231,7 +239,7 @@ impl Coordinator {
     pub fn deadline_ns(&self) -> Option<u64> {
         let idle_ns = if self.is_idle() { self.idle_interval_ns } else { 0 };
         let early_ns = self.early_ns.filter(|_| self.has_output).unwrap_or(u64::MAX);
-        let interval_ns = self.effective_interval_ns().max(idle_ns).min(early_ns);
+        let interval_ns = self.effective_interval_ns().max(idle_ns).min(early_ns).max(self.least_ns);
         (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
     }
 

@@ -169,5 +169,8 @@ fn waiting_output_brings_a_cheap_checkpoint_forward() {
 
         coordinator.output_waits();
         assert_eq!(coordinator.deadline_ns(), Some(expected * MS), "{cost:?}");
+
+        coordinator.stretch(5_000 * MS);
+        assert_eq!(coordinator.deadline_ns(), Some(5_000 * MS), "the store is busy");
     }
 }

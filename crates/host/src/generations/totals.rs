@@ -27,6 +27,7 @@ impl Totals {
 
     /// Adds the traffic of a generation that is stopping.
     pub(super) fn count(&mut self, traffic: Traffic) {
+        tracing::debug!("sent {} rows in {} frames to other slots", traffic.rows_sent, traffic.messages_sent);
         self.traffic.slots_lost += traffic.slots_lost;
         self.traffic.refused += traffic.refused;
     }

@@ -61,7 +61,8 @@ impl Receiver {
     async fn take(&mut self) -> Result<Option<LaneNotice>, Status> {
         loop {
             let row_cost_ns = self.inbound.row_cost_ns();
-            let is_renewed = matches!(self.channel, Channel::Lane(_)) && self.credit.renew(row_cost_ns);
+            let is_renewed =
+                matches!(self.channel, Channel::Lane(_)) && self.credit.renew(row_cost_ns, self.inbound.senders());
             if self.reported_cost.has_changed(row_cost_ns) || is_renewed {
                 return Ok(Some(LaneNotice { row_cost_ns, row_limit: self.credit.limit }));
             }

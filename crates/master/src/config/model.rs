@@ -91,6 +91,8 @@ pub struct Limits {
     pub package: Size,
     /// The disk space for one topology's checkpoints.
     pub checkpoints: Size,
+    /// The bytes of checkpoint files that a master writes in a second.
+    pub checkpoint_writes: Size,
     /// The most calls open at once on one connection.
     pub streams: u32,
     /// The most requests in flight, over all clients.
@@ -128,6 +130,7 @@ impl MasterConfig {
                 message: Size::mib(8),
                 package: Size::mib(1_024),
                 checkpoints: Size::mib(32 << 10),
+                checkpoint_writes: Size::mib(128),
                 streams: 256,
                 in_flight: 1_024,
             },

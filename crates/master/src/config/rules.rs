@@ -25,6 +25,9 @@ impl MasterConfig {
         if self.limits.message.get() < 2 << 20 {
             broken.push(Violation::MessageTooShort { message: self.limits.message });
         }
+        if self.limits.checkpoint_writes.get() < 1 << 20 {
+            broken.push(Violation::WritesTooSlow { writes: self.limits.checkpoint_writes });
+        }
         broken.extend(self.list());
         broken
     }

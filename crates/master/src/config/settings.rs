@@ -72,6 +72,8 @@ squall_daemon::settings! {
         "Maximum size of a package.";
     "limits.checkpoints", limits.checkpoints, None,
         "Maximum disk space for the checkpoints of one topology. At the limit, the topology pauses.";
+    "limits.checkpoint_writes", limits.checkpoint_writes, None,
+        "Maximum size of the checkpoint files that a master writes in one second. It leaves disk bandwidth for the Raft log.";
     "limits.streams", limits.streams, None,
         "Maximum number of concurrent calls on one connection.";
     "limits.in_flight", limits.in_flight, None,

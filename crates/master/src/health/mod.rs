@@ -213,6 +213,7 @@ impl ClusterSnapshot<'_> {
         let mut concerns = self.master_issues();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
         concerns.extend(self.shortfall_issues());
+        concerns.extend(self.view.and_then(|view| view.bucket.clone()));
         concerns.extend(self.worker_issues());
         concerns.extend(self.slot_issues());
         concerns.extend(self.progress_issues());

@@ -60,12 +60,16 @@ impl Leadership {
         let _guard = ended.clone().drop_guard();
         let (records, recorded) = mpsc::channel(shell::QUEUE);
         let (shell, handle) = Shell::new(core.clone(), self.settings, records, ended);
+        // Other leaders have confirmed uploads since this master's last term.
+        *squall_types::lock(&core.bucket_files) = Default::default();
+
         let mut tasks = JoinSet::new();
         tasks.spawn(shell.run());
         tasks.spawn(proposals::record(core.clone(), recorded));
         tasks.spawn(promotion::run(core.clone()));
         tasks.spawn(member_poll::run(core.clone(), self.settings.supported));
         tasks.spawn(crate::stores::packages::repair_copies(core.clone()));
+        tasks.spawn(crate::stores::bucket::maintain(core.clone()));
         self.leading.send_replace(Some(Arc::new(handle)));
         self.publish(Leader::Here);
         let lost =

@@ -94,6 +94,7 @@ impl Shell {
             plan_requests: 0.into(),
             ended,
             heartbeat: settings.heartbeat,
+            old_workers: crate::stores::checkpoint_files::OldWorkers::new(Instant::now()).into(),
             #[cfg(feature = "simulation")]
             liveness: shell.liveness.subscribe(),
         };
@@ -292,6 +293,7 @@ impl Shell {
         let now = Instant::now();
         let PlannerStatus { violations, stuck, blocked, .. } = self.planner.borrow().clone();
         let workers = with_context(&self.core, self.began, |cx| self.leader.workers(cx));
+        let bucket = squall_types::lock(&self.core.bucket_files).issue(now);
         View {
             workers,
             reported: self.leader.reports().clone(),
@@ -307,6 +309,7 @@ impl Shell {
             progress: self.stats.progress(now),
             applied: self.applied.snapshot(now),
             clocks: self.core.clock_issues(),
+            bucket,
             violations,
             stuck,
             blocked,

@@ -6,11 +6,13 @@ use std::sync::{Arc, OnceLock};
 use squall_control::leader::Settings;
 use squall_control::{Outcome, State, Supported};
 use squall_daemon::{Peers, Prober};
+use squall_proto::internal::bucket_access_server::BucketAccessServer;
 use squall_proto::internal::file_replicas_server::FileReplicasServer;
 use squall_proto::internal::packages_server::PackagesServer;
 use squall_proto::internal::secret_delivery_server::SecretDeliveryServer;
 use squall_proto::internal::store_server::StoreServer;
 use squall_proto::v1::blobs_server::BlobsServer;
+use squall_proto::v1::bucket_server::BucketServer;
 use squall_proto::v1::checkpoints_server::CheckpointsServer;
 use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::live_server::LiveServer;
@@ -30,6 +32,8 @@ use tonic_health::server::HealthReporter;
 use super::gauges;
 use super::store::Store;
 use crate::api::middleware::Middleware;
+use crate::api::services::bucket::BucketService;
+use crate::api::services::checkpoints::CheckpointsService;
 use crate::api::services::cluster::ClusterService;
 use crate::api::services::link::{LinkService, MAX_MESSAGE};
 use crate::api::services::live::LiveService;
@@ -52,7 +56,7 @@ use crate::leader::leadership::Leadership;
 use crate::metrics::Metrics;
 use crate::pipelines::compiler::Compiler;
 use crate::stores::blobs::{BlobError, BlobStore};
-use crate::stores::checkpoint_files::{self, CheckpointsService, ReplicaService};
+use crate::stores::checkpoint_files::{self, ReplicaService};
 use crate::stores::machine::{Machine, empty};
 use crate::stores::packages::{self, BlobsService, FetchService};
 use crate::stores::secret_key;
@@ -70,7 +74,7 @@ pub(super) struct Lifecycle {
     pub settings_role: Role,
     pub authority: Option<AuthorityFiles>,
     pub data_dir: PathBuf,
-    pub checkpoint_bytes: u64,
+    pub checkpoint_limits: checkpoint_files::DiskLimits,
     pub keep_killed: std::time::Duration,
     pub metrics: Metrics,
     pub supported: Supported,
@@ -123,7 +127,9 @@ impl Lifecycle {
             prober: self.prober.clone(),
             workers: self.workers.clone(),
             blobs: self.blobs.clone(),
-            checkpoint_files: checkpoint_files::Disk::new(&self.data_dir, self.checkpoint_bytes),
+            checkpoint_files: checkpoint_files::Disk::new(&self.data_dir, self.checkpoint_limits),
+            bucket_files: std::sync::Mutex::default(),
+            bucket_client: Default::default(),
             store_load: std::sync::Mutex::default(),
             denials: self.middleware.denials(),
             certificates: CertificateHealth::new(self.certificate.clone()),
@@ -221,6 +227,7 @@ fn open(
     core: &Arc<Core>,
     raft: RaftService<Outcome>,
 ) {
+    let file_limit = limit.max(checkpoint_files::MAX_MESSAGE);
     let mut routes = Routes::builder();
     routes
         .add_service(raft.into_server())
@@ -233,9 +240,11 @@ fn open(
         .add_service(LiveServer::new(LiveService(core.clone())).max_decoding_message_size(limit))
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
         .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(MAX_MESSAGE))
-        .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(limit))
+        .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(file_limit))
+        .add_service(BucketServer::new(BucketService(core.clone())).max_decoding_message_size(limit))
+        .add_service(BucketAccessServer::new(BucketService(core.clone())).max_decoding_message_size(limit))
         .add_service(CheckpointsServer::new(CheckpointsService(core.clone())).max_decoding_message_size(limit))
-        .add_service(FileReplicasServer::new(ReplicaService(core.clone())))
+        .add_service(FileReplicasServer::new(ReplicaService(core.clone())).max_decoding_message_size(file_limit))
         .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));
     middleware.open(core.clone(), routes.routes());
     // A master has only one cluster, so this is set once.

@@ -134,7 +134,7 @@ impl Node {
             settings_role: config.tokens.settings_role(),
             authority: config.authority_files(),
             data_dir: config.data_dir.clone(),
-            checkpoint_bytes: config.limits.checkpoints.get(),
+            checkpoint_limits: (&config.limits).into(),
             keep_killed: config.keep_killed,
             metrics,
             supported,

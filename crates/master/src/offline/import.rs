@@ -60,7 +60,8 @@ impl Offline<'_> {
         let mut config: MasterConfig = self.config.clone();
         config.limits.package = Size::mib(NO_LIMIT >> 20);
         let packages = open_packages(&config, self.env).await?;
-        let files = checkpoint_files::Disk::new(&config.data_dir, NO_LIMIT);
+        let limits = checkpoint_files::DiskLimits { quota: NO_LIMIT, bytes_per_second: NO_LIMIT };
+        let files = checkpoint_files::Disk::new(&config.data_dir, limits);
 
         let cluster = ClusterId::new(self.env.random.number() | 1).expect("an odd number is not 0");
         Ok(Import { offline: self, state, cluster, key, disk, packages, files })

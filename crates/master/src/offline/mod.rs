@@ -135,8 +135,8 @@ impl Offline<'_> {
         };
 
         let key = key.filter(|key| state.secret_key().is_none_or(|id| id.0 == key.id()));
-        if key.is_none() && !state.secrets().is_empty() {
-            return Err(OfflineError::NeedsRecoveryKey { secrets: state.secrets().len() });
+        if key.is_none() && state.sealed_values() > 0 {
+            return Err(OfflineError::NeedsRecoveryKey { secrets: state.sealed_values() });
         }
         Ok(key)
     }

@@ -69,6 +69,8 @@ pub(crate) struct View {
     pub applied: BTreeMap<WorkerName, Applied>,
     /// Health issues about wrong clocks.
     pub clocks: Vec<v1::Concern>,
+    /// The health issue of a bucket that the leader cannot use.
+    pub bucket: Option<v1::Concern>,
     /// The coordinators of topologies with checkpoints.
     pub checkpoints: Vec<CheckpointReport>,
     /// Rules that the last plan broke.

@@ -60,7 +60,7 @@ pub(crate) async fn establish(core: &Core) -> Answer<(SealingKey, Option<String>
         None => core.secret_key.read(),
     };
 
-    let has_secrets = !core.read().secrets().is_empty();
+    let has_secrets = core.read().sealed_values() > 0;
     let (key, notice) = match known {
         Some(key) => (key, None),
         None if has_secrets => return Err(missing()),

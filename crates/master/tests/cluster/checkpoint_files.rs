@@ -36,7 +36,7 @@ async fn start(master: &Master) -> Worker {
 
 fn file_request(worker: &str, kind: Kind) -> AccessFileRequest {
     let operation = Some(FileOperation { kind: Some(kind) });
-    AccessFileRequest { worker: worker.to_owned(), topology: "words".to_owned(), store_id: 0, operation }
+    AccessFileRequest { worker: worker.to_owned(), topology: "words".to_owned(), operation, ..Default::default() }
 }
 
 async fn access(master: &Master, worker: &str, kind: Kind) -> Result<FileResult, Code> {
@@ -53,7 +53,8 @@ fn put(name: &str) -> Kind {
 }
 
 async fn read(master: &Master, name: &str) -> Result<Option<bytes::Bytes>, Code> {
-    let request = v1::ReadCheckpointFileRequest { topology: "words".to_owned(), name: name.to_owned() };
+    let request =
+        v1::ReadCheckpointFileRequest { topology: "words".to_owned(), name: name.to_owned(), ..Default::default() };
     let response = within(CheckpointsClient::new(master.channel()).read_file(request)).await;
     response.map(|response| response.into_inner().data).map_err(code)
 }

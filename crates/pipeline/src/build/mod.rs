@@ -23,6 +23,9 @@ use crate::problem::{InvalidFile, Problems};
 
 /// On a cluster, a stateful bolt gets this many tasks per executor, so that a rebalance can spread it further.
 const SPARE_TASKS: u32 = 4;
+/// The highest default parallelism of sources and sinks on a cluster, because each task connects to a server. Stateless
+/// bolts have it too, so that they keep the order of their source's rows.
+const MAX_DEFAULT_CONNECTIONS: u32 = 16;
 
 /// The place where a topology will run.
 #[derive(Clone, Copy)]
@@ -112,6 +115,9 @@ impl Pipeline {
             let s3 =
                 self.checkpoints.as_ref().and_then(|it| it.s3.clone()).filter(|_| matches!(target, Target::Cluster));
             builder.topology.checkpoints(s3.into_iter().fold(checkpoints, Checkpoints::store));
+        }
+        if let Some(groups) = self.top.key_groups {
+            builder.topology.key_groups(groups);
         }
         if let Some(memory) = &self.state_memory {
             builder.topology.config(squall::STATE_MEMORY_SETTING, memory.as_str());
@@ -260,10 +266,29 @@ impl Builder<'_> {
             return (1, 1);
         }
         let common = &component.common;
-        let parallelism = common.parallelism.unwrap_or_else(|| self.parallelism.min(common.tasks.unwrap_or(MAX_TASKS)));
+        let parallelism = common.parallelism.unwrap_or_else(|| self.default_parallelism(component));
+
         // Spare source tasks would crowd the first splits onto one executor, and spare sink tasks hold connections.
         let spare = if matches!(self.target, Target::Cluster) && component.is_stateful() { SPARE_TASKS } else { 1 };
-        (parallelism, common.tasks.unwrap_or((parallelism * spare).min(MAX_TASKS)))
+        let tasks = (parallelism * spare).min(self.most_keyed_tasks()).max(parallelism);
+        (parallelism, common.tasks.unwrap_or(tasks))
+    }
+
+    fn default_parallelism(&self, component: &Component) -> u32 {
+        let mut parallelism = self.parallelism.min(component.common.tasks.unwrap_or(MAX_TASKS));
+        if self.pipeline.top.parallelism.is_some() {
+            return parallelism;
+        }
+
+        let is_stateful_bolt = component.is_stateful() && component.source_facts().is_none();
+        if matches!(self.target, Target::Cluster) && !is_stateful_bolt {
+            parallelism = parallelism.min(MAX_DEFAULT_CONNECTIONS);
+        }
+        parallelism.min(self.most_keyed_tasks())
+    }
+
+    fn most_keyed_tasks(&self) -> u32 {
+        self.pipeline.top.key_groups.map_or(MAX_TASKS, u32::from).min(MAX_TASKS)
     }
 
     fn source(

@@ -40,8 +40,8 @@ use crate::{codes, scripts};
 const PORTABLE: Setting<Portable> = Setting::new(PIPELINE.key());
 /// The size limit of the columns in a description.
 const MAX_OUTLINE_BYTES: usize = 128 << 10;
-/// The highest default parallelism on a cluster.
-const MAX_DEFAULT_PARALLELISM: u32 = 16;
+/// The highest default parallelism on a cluster. It leaves each executor eight of the default key groups.
+const MAX_DEFAULT_PARALLELISM: u32 = 128;
 
 /// A worker that could run the topology.
 #[derive(Clone, Debug)]

@@ -40,6 +40,24 @@ fn a_slot_rebuilds_the_submitted_topology() {
 }
 
 #[test]
+fn only_stateful_bolts_use_all_cores_of_a_large_cluster() {
+    let workers: Vec<_> = (0..100).map(|number| worker(&format!("host{number}"), "x")).collect();
+    let sizes = |top: &str, sql: &str| {
+        let text =
+            format!("{top}\n{}", with_query(sql, "")).replace("type = \"file\"", "type = \"file\"\nshared = true");
+        let topology = topology(&deploy(&text, &[], &workers).unwrap());
+        let bolt = topology.components.iter().find(|it| it.id.as_str() == "q").unwrap();
+        (bolt.parallelism, bolt.tasks, topology.key_groups)
+    };
+
+    let keyed = "SELECT k, count(*) AS c FROM s GROUP BY k";
+    assert_eq!(sizes("", keyed), (128, 512, 1_024));
+    assert_eq!(sizes("key_groups = 32", keyed), (32, 32, 32));
+    assert_eq!(sizes("key_groups = 4096\nparallelism = 300", keyed), (300, 1_024, 4_096));
+    assert!(sizes("", "SELECT n FROM s").0 <= 16);
+}
+
+#[test]
 fn the_isolation_limit_reaches_the_description() {
     let limit = |section| topology(&deploy(&with_query("SELECT n FROM s", section), &[], &[]).unwrap()).isolated;
 

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
 use super::CheckpointStats;
-use super::cleanup::Cleanup;
+use super::cleanup::{Backlog, Cleanup, Committed};
 use super::splits::Unassigned;
 use super::stats::extension_warning;
 
@@ -38,10 +38,6 @@ const DELETION_RETRY: Duration = Duration::from_secs(2);
 const LAST_DELETION: Duration = Duration::from_secs(2);
 /// The interval between the checkpoints of an idle topology. They advance replication slots and renew Kafka's markers.
 const IDLE_INTERVAL: Duration = Duration::from_secs(180);
-/// Checkpoints up to this size share one deletion of old files, which costs two requests.
-const SMALL_BYTES: u64 = 64 << 10;
-/// The number of small checkpoints that share a deletion.
-const SMALL_PER_DELETION: u64 = 8;
 
 /// Begins the next generation. Retries while the store is unavailable.
 ///
@@ -161,6 +157,7 @@ pub struct Coordinator {
     /// The deletion of old files that is in progress. There is at most one.
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
     cleanup: Cleanup,
+    backlog: Backlog,
 }
 
 impl Coordinator {
@@ -213,6 +210,7 @@ impl Coordinator {
             committed: BTreeSet::new(),
             deletion: FuturesUnordered::new(),
             cleanup: Cleanup::default(),
+            backlog: Backlog::default(),
         }
     }
 
@@ -455,14 +453,21 @@ impl Coordinator {
         stats.extended = extended;
         tracing::debug!(checkpoint = number, bytes = stats.bytes, duration = ?stats.duration, pause = ?stats.pause, "committed a checkpoint");
         self.protocol.published();
+        self.protocol.stretch(nanos(self.claim.least_interval()));
         if let Some(least) = self.claim.early_interval() {
             self.protocol.allow_early(nanos(least), manifest.new_bytes(), self.pause_ns);
         }
 
-        // A deletion also detects lost runs, so it is not postponed if there are any, or if no checkpoint follows soon.
-        let is_small = stats.bytes <= SMALL_BYTES && manifest.run_files().is_empty();
-        let can_wait = is_small && !self.protocol.is_idle() && !number.is_multiple_of(SMALL_PER_DELETION);
-        if self.deletion.is_empty() && !can_wait {
+        let is_due = self.backlog.add(Committed {
+            number,
+            bytes: stats.bytes,
+            new_bytes: manifest.new_bytes(),
+            has_run_files: !manifest.run_files().is_empty(),
+            is_idle: self.protocol.is_idle(),
+            stored_files: self.claim.stored_files(),
+        });
+        if is_due && self.deletion.is_empty() {
+            self.backlog = Backlog::default();
             self.deletion.push(Box::pin(self.claim.delete_old_files()));
         }
         Ok(())

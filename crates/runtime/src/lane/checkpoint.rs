@@ -350,7 +350,7 @@ impl<H: Head> Lane<H> {
             let snapshot =
                 guarded(&mut self.chain.nodes[node].tasks[index].state, |it| Ok(it.memory.snapshot(group)?));
             writer.push(group, &snapshot.inspect_err(|error| self.fail_save((node, index), error)).ok()?);
-            writer.take_parts().into_iter().for_each(|part| participant.report(LaneReport::Part(part)));
+            participant.upload(writer.take_parts());
             self.chain.wake();
             self.yield_if_due().await;
             if self.is_stopping() {
@@ -358,7 +358,7 @@ impl<H: Head> Lane<H> {
             }
         }
         let (section, parts) = writer.finish();
-        parts.into_iter().for_each(|part| participant.report(LaneReport::Part(part)));
+        participant.upload(parts);
         Some(section)
     }
 }

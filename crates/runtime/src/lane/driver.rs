@@ -25,7 +25,7 @@ use super::rebuild::Ceiling;
 use super::transfer::Transfer;
 use crate::control::{Control, Phase};
 
-/// A partial batch is sent once its first row is this old.
+/// A partial batch is sent once its first row is this old, or [later](FlushPolicy::for_fan_out) on a wide edge.
 pub const MAX_AGE_NS: u64 = 1_000_000;
 /// A lane yields its core after this much work.
 const TURN_NS: u64 = 100_000;

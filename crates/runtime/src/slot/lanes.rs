@@ -201,6 +201,16 @@ impl Lanes {
     }
 }
 
+/// Counts the tasks of all of a component's inputs.
+pub fn sending_tasks(topology: &Checked, component: usize) -> u32 {
+    let mut tasks = 0;
+    for input in 0..topology.component(component).inputs.len() {
+        tasks += topology.tasks_of(topology.source(component, input).component).iter().count();
+    }
+
+    u32::try_from(tasks).unwrap_or(u32::MAX)
+}
+
 fn make(
     topology: &Checked,
     (number, plan): (LaneNumber, &Lane),
@@ -211,7 +221,7 @@ fn make(
     let head = plan.nodes[0].component;
     let inlet = match topology.component(head).kind {
         Kind::Spout => Inlet::Acks(Arc::new(Inbox::new(bound))),
-        Kind::Bolt => Inlet::Batches(Arc::new(Inbox::new(bound))),
+        Kind::Bolt => Inlet::Batches(Arc::new(Inbox::new(bound.of_lane(sending_tasks(topology, head))))),
     };
     let mut senders = Vec::new();
     let mut sources = Vec::new();

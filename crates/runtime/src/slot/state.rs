@@ -1,6 +1,5 @@
 //! The memory budget and the folder of a slot's stored state.
 
-use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::Arc;
@@ -67,8 +66,7 @@ pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>)
     let control = Arc::downgrade(control);
     pool.on_full_disk(move |cause| control.upgrade().into_iter().for_each(|control| control.set_full_disk(cause)));
     let tasks = generation.and_then(|generation| generation.manifest.as_ref()).map_or(&[][..], Manifest::tasks);
-    let needed: BTreeSet<_> = tasks.iter().flat_map(|task| task.runs.local_files()).collect();
-    pool.sweep(|name| needed.contains(name));
+    pool.sweep(|name| tasks.iter().any(|task| task.runs.may_have_local_file(name)));
     Ok(pool)
 }
 

@@ -427,4 +427,9 @@ pub trait Inbound: Send + 'static {
     fn row_cost_ns(&self) -> u32 {
         0
     }
+
+    /// Returns the number of tasks in all slots that send to the lane, and so share its credit.
+    fn senders(&self) -> u32 {
+        1
+    }
 }

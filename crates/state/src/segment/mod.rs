@@ -23,6 +23,7 @@ use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -265,6 +266,12 @@ impl Segment {
     /// Returns `true` if the data is in a file.
     pub fn is_on_disk(&self) -> bool {
         self.data.local().is_some()
+    }
+
+    /// Returns the path of the segment's file, if it has a name and will not be written again.
+    pub fn path(&self) -> Option<PathBuf> {
+        let name = self.data.local()?.name.as_ref().filter(|_| self.download_bytes() == 0)?;
+        Some(self.pool.path(name))
     }
 
     /// Returns the size of the data that has not been downloaded yet.

@@ -97,7 +97,8 @@ impl Task {
             (segment.info().clone(), segment.saved::<Arc<Vec<u8>>>().unwrap())
         };
         let sealed = self.state.stored.seal().unwrap();
-        sealed.merged.iter().filter(|segment| !segment.is_saved()).take(2).for_each(|segment| drop(save(segment)));
+        let merged = sealed.merged.iter().flat_map(|run| &run.segments);
+        merged.filter(|segment| !segment.is_saved()).take(2).for_each(|segment| drop(save(segment)));
         copied.set(0);
         let runs = sealed.wait().unwrap();
         let runs = runs.iter().map(|run| (run.groups.clone(), run.keys, run.segments.iter().map(save).collect()));
@@ -254,7 +255,9 @@ fn a_checkpoint_copies_only_changes_and_memory_stays_within_the_budget() {
     while let merged = task.state.stored.seal().unwrap().merged
         && !merged.is_empty()
     {
-        merged.iter().for_each(|segment| segment.set_saved(Arc::new(Vec::<u8>::new())));
+        for segment in merged.iter().flat_map(|run| &run.segments) {
+            segment.set_saved(Arc::new(Vec::<u8>::new()));
+        }
     }
     (0..200).for_each(|key| task.insert(key * 100, "w".repeat(200)));
     assert!(task.save().1 < full / 33);

@@ -25,7 +25,6 @@ use self::prefetch::Waits;
 use crate::error::Result;
 use crate::pool::{Pool, SMALL_BYTES};
 use crate::run::Run;
-use crate::segment::Segment;
 
 /// With more new runs than this, writes wait for a merge.
 const MAX_RUNS: usize = 48;
@@ -55,9 +54,9 @@ struct Compaction {
 pub struct Sealed {
     pending: Vec<Pending>,
     runs: Vec<Arc<Run>>,
-    /// The segments of large merged runs that are not in use yet. A checkpoint should copy some of them, and must retain
+    /// The large merged runs that are not in use yet. A checkpoint should copy some of their segments, and must retain
     /// those that earlier ones have copied.
-    pub merged: Vec<Arc<Segment>>,
+    pub merged: Vec<Arc<Run>>,
     /// The times up to which entries have expired.
     pub horizons: Horizons,
     /// The time of the store's clock, in milliseconds.
@@ -195,7 +194,7 @@ impl Tree {
         let replaced = self.frozen.back().map_or(0, |frozen| frozen.replaces);
         let merged = self.compactions.iter().filter_map(|compaction| compaction.job.result.get()?.as_ref().ok());
         Ok(Sealed {
-            merged: merged.flat_map(|run| run.segments.iter().cloned()).collect(),
+            merged: merged.cloned().collect(),
             pending: self.frozen.iter().map(|frozen| frozen.job.result.clone()).collect(),
             runs: self.runs[replaced..].to_vec(),
             horizons: self.horizons.clone(),

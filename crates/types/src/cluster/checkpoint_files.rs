@@ -1,5 +1,7 @@
 //! Names and limits of checkpoint files, on which slots, workers and masters must agree.
 
+use std::time::Duration;
+
 /// The cell that lists a topology's checkpoints.
 pub const HEAD_KEY: &str = "checkpoints/head";
 /// The cell that records where a topology's checkpoints are. It exists once a version has tried to use them.
@@ -13,8 +15,12 @@ pub const HOLD_PREFIX: &str = "hold-";
 /// The attachment in which `squall submit --from` ships a savepoint, or the first piece of a large one.
 pub const SAVEPOINT_ATTACHMENT: &str = "squall-savepoint";
 
-/// The maximum size of one file.
+/// The maximum size of a file that every store takes.
 pub const MAX_FILE_BYTES: usize = 2 << 20;
+/// The maximum size of a large file, which holds several parts.
+pub const MAX_LARGE_FILE_BYTES: usize = 10 << 20;
+/// If the cluster has a bucket, files of at least this size go there.
+pub const MIN_BUCKET_BYTES: usize = 128 << 10;
 /// A phrase in the health issue of a checkpoint that waits for room in its store. Its presence means that a kill would
 /// lose no output.
 pub const OUTPUT_COMMITTED: &str = ", but all earlier output is committed";
@@ -25,6 +31,8 @@ pub const NEWEST_FORMAT: crate::setting::Setting<u16> = crate::setting::Setting:
 /// The format of a checkpoint that has runs of the state store. Formats 2 and 3 encode keys or joins differently, and
 /// no release writes them.
 pub const FORMAT_WITH_RUNS: u16 = 5;
+/// The format of a checkpoint that has large files, or runs with an index file.
+pub const FORMAT_WITH_LARGE_FILES: u16 = 6;
 /// The prefix of the key type's description, for every table that is kept in the state store.
 pub const STORED_FORM: &str = "stored ";
 
@@ -56,6 +64,11 @@ impl Trial {
         let (version, holds) = std::str::from_utf8(value).ok()?.split_once(' ')?;
         Some(Self { version: version.parse().ok()?, holds: holds.parse().ok()?, is_opening: version.starts_with('+') })
     }
+}
+
+/// Returns the time that the transfer of a file may add to the timeout of its request.
+pub const fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes >> 20) as u64)
 }
 
 /// Returns the name of the attachment with a piece of a savepoint. Pieces are numbered from 0.

@@ -1,6 +1,7 @@
 //! Forwards the cell and file operations of slots to the masters. While they are down, a local copy answers reads of
 //! cells.
 
+mod bucket;
 mod copies;
 mod secrets;
 
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use squall_daemon::s3::S3;
 use squall_daemon::{Peers, chain};
 use squall_proto::internal::cell_response::Outcome;
 use squall_proto::internal::file_operation::Kind;
@@ -17,7 +19,7 @@ use squall_proto::internal::{
     AccessFileRequest, AccessRequest, CellOperation, CellResult, FileOperation, FileResult, SlotIssue,
 };
 use squall_proto::{Failure, MAX_RESPONSE_BYTES, files};
-use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::cluster::checkpoint_files::{HEAD_KEY, transfer_time};
 use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::{codes, lock};
 use tokio::time::Instant;
@@ -45,6 +47,7 @@ pub(crate) struct Scope {
 pub(crate) struct Cells {
     worker: WorkerName,
     peers: Peers,
+    s3: Arc<dyn S3>,
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
@@ -61,6 +64,8 @@ enum AccessError {
     Refused(String),
     #[error("the masters' store is full: {0}")]
     Full(String),
+    #[error("{0}")]
+    Bucket(String),
     #[error("the masters are too old to store source positions or checkpoints; upgrade all masters")]
     Unsupported,
 }
@@ -70,6 +75,7 @@ impl From<Status> for AccessError {
         match (status.code(), Failure::from_status(&status)) {
             (Code::Unimplemented, _) => Self::Unsupported,
             (_, Some(failure)) if failure.code == codes::CHECKPOINT_STORE_FULL => Self::Full(failure.cause),
+            (_, Some(failure)) if failure.code == codes::BUCKET_FAILED => Self::Bucket(failure.cause),
             (Code::Unavailable, Some(failure)) => Self::Unavailable(format!("{}: {}", failure.code, failure.cause)),
             (Code::Cancelled | Code::DeadlineExceeded, _) | (_, None) => Self::Unavailable(status.message().to_owned()),
             (_, Some(failure)) => Self::Refused(format!("{}: {}; {}", failure.code, failure.cause, failure.next_step)),
@@ -79,11 +85,12 @@ impl From<Status> for AccessError {
 
 impl Cells {
     /// Creates a client that keeps its copies in `folder`.
-    pub(crate) fn new(worker: WorkerName, peers: Peers, folder: PathBuf) -> Self {
+    pub(crate) fn new(worker: WorkerName, peers: Peers, s3: Arc<dyn S3>, folder: PathBuf) -> Self {
         let copies = Arc::new(Mutex::new(Copies::new(folder)));
         Self {
             worker,
             peers,
+            s3,
             masters: Mutex::default(),
             copies,
             secrets: Mutex::default(),
@@ -133,7 +140,9 @@ impl Cells {
     pub(crate) async fn access_file(&self, scope: Scope, operation: FileOperation) -> Outcome {
         let result = match operation.kind {
             Some(Kind::Delete(deletion)) => self.delete_files(&scope, &deletion.names).await,
-            kind => self.forward_file(&scope, kind).await,
+            Some(Kind::Put(file)) => self.put_file(&scope, file).await,
+            Some(read @ (Kind::Get(_) | Kind::GetRange(_))) => self.get_file(&scope, read).await,
+            kind => self.forward_file(&scope, kind, false).await,
         };
 
         match result {
@@ -151,24 +160,31 @@ impl Cells {
     async fn delete_files(&self, scope: &Scope, names: &[String]) -> Result<FileResult, AccessError> {
         let mut result = FileResult::default();
         for deletion in files::deletions(names) {
-            result = self.forward_file(scope, Some(Kind::Delete(deletion))).await?;
+            result = self.forward_file(scope, Some(Kind::Delete(deletion)), false).await?;
         }
         Ok(result)
     }
 
-    async fn forward_file(&self, scope: &Scope, kind: Option<Kind>) -> Result<FileResult, AccessError> {
+    async fn forward_file(
+        &self,
+        scope: &Scope,
+        kind: Option<Kind>,
+        accepts_urls: bool,
+    ) -> Result<FileResult, AccessError> {
+        let timeout = FILE_TIMEOUT + transfer_time(kind.as_ref().map_or(0, Kind::written_bytes));
         let request = AccessFileRequest {
             worker: self.worker.to_string(),
             topology: scope.topology.to_string(),
             store_id: scope.store_id,
             operation: Some(FileOperation { kind }),
+            accepts_urls,
         };
 
         // A listing comes in one response if the program or the leader has no pages.
         let call = |channel, request| async move {
             StoreClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).access_file(request).await
         };
-        self.ask_masters(request, FILE_TIMEOUT, call).await
+        self.ask_masters(request, timeout, call).await
     }
 
     /// Deletes the copies of all other scopes.
@@ -200,7 +216,9 @@ impl Cells {
                     *lock(&self.unsupported_at) = None;
                     return Ok(response.into_inner());
                 }
-                Err(error @ (AccessError::Refused(_) | AccessError::Full(_))) => return Err(error),
+                Err(error @ (AccessError::Refused(_) | AccessError::Full(_) | AccessError::Bucket(_))) => {
+                    return Err(error);
+                }
                 Err(error) => last = error,
             }
             if matches!(last, AccessError::Unsupported) {

@@ -303,7 +303,6 @@ struct Supervisor {
     cpu: cpu::Sampler,
 }
 
-#[expect(clippy::large_enum_variant, reason = "only one exists at a time")]
 enum SupervisorEvent {
     Ended(String),
     DesiredChanged,
@@ -496,7 +495,7 @@ mod tests {
 
     #[test]
     fn a_level_1_program_is_rejected_only_with_tls() {
-        assert_eq!(slot::LEVEL, 5);
+        assert_eq!(slot::LEVEL, 6);
         assert_eq!(
             [incompatibility(false, 1), incompatibility(false, 2), incompatibility(true, 2), incompatibility(true, 3)],
             [None, None, None, None]

@@ -2,6 +2,7 @@
 
 mod apply;
 mod backups;
+mod bucket;
 mod compile;
 mod killed;
 mod mistakes;

@@ -153,7 +153,13 @@ impl Site {
     }
 
     pub fn start_node(&mut self, number: u8, line: &str) {
+        self.start_node_with(number, line, &[]);
+    }
+
+    /// Like `start_node`, with environment variables.
+    pub fn start_node_with(&mut self, number: u8, line: &str, variables: &[(&str, &str)]) {
         let mut command = self.command(&format!("{line} {}", self.place(number)));
+        command.envs(variables.iter().copied());
         self.nodes.insert(number, Daemon::start(&mut command, &self.path(&format!("n{number}.log"))).unwrap());
     }
 

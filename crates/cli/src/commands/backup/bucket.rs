@@ -23,6 +23,12 @@ pub struct BucketArgs {
 }
 
 impl BucketArgs {
+    /// Returns the settings with which a cluster uses the bucket at `url`.
+    pub fn for_cluster(&self, url: &str) -> Result<squall_proto::v1::BucketSettings, CliError> {
+        let Self { s3_endpoint, s3_region, instance_credentials } = self.clone();
+        crate::commands::bucket::settings(url, s3_endpoint, s3_region, instance_credentials)
+    }
+
     /// Returns the object that `name` refers to, or `None` if it is a local path.
     pub(super) fn object(&self, name: &Path) -> Result<Option<Object>, CliError> {
         let Some(url) = name.to_str().filter(|name| name.starts_with("s3://")) else { return Ok(None) };

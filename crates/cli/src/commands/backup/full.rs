@@ -149,10 +149,7 @@ async fn copy_checkpoint(
 
     let copied = async {
         let Some((checkpoint, hold)) = hold(&store).await? else { return Ok(false) };
-        let written = write_last_savepoint(store.clone(), &checkpoint, &mut entry).await;
-        // Ignore errors, because a hold expires after an hour.
-        let _ = hold.release().await;
-        written.map(|_| true)
+        hold.during(write_last_savepoint(store.clone(), &checkpoint, &mut entry)).await.map(|_| true)
     };
 
     match (copied.await, masters.take_failure()) {

@@ -78,8 +78,9 @@ pub struct FullBackup {
 }
 
 impl Backup {
-    /// Opens the backup in a file or in S3.
-    pub async fn open(name: &Path, bucket: &BucketArgs) -> Result<Self, CliError> {
+    /// Opens the backup in a file or in S3. A full one loses the cluster's bucket unless `keeps_bucket` is set, so that a
+    /// drill touches nothing.
+    pub async fn open(name: &Path, bucket: &BucketArgs, keeps_bucket: bool) -> Result<Self, CliError> {
         let mut path = name.to_owned();
         let mut download = None;
         if let Some(object) = bucket.object(name)? {
@@ -99,7 +100,16 @@ impl Backup {
         if !file.metadata().is_ok_and(|it| it.is_file()) {
             return Err(unreadable(io::Error::other("a full backup must be a regular file")));
         }
-        Ok(Self::Full(Box::new(FullBackup::open(name, &path, download)?)))
+
+        let mut backup = FullBackup::open(name, &path, download)?;
+        if let Some(bucket) = backup.state.bucket().filter(|_| !keeps_bucket) {
+            let url = &bucket.settings.url;
+            views::warn(&[format!(
+                "the backup's cluster used the bucket {url}; the new one has none, unless you pass --bucket"
+            )]);
+            backup.state.discard_bucket();
+        }
+        Ok(Self::Full(Box::new(backup)))
     }
 
     /// Returns a full backup, or an error that calls any other one `name`.
@@ -155,7 +165,7 @@ impl FullBackup {
 
     /// Checks the recovery key, and warns if the backup needs one and none is given.
     pub fn check_key(&self, secrets: &Secrets) -> Result<(), CliError> {
-        let count = self.state.secrets().len();
+        let count = self.state.sealed_values();
         match secrets {
             Secrets::Keep(None) if count > 0 => {
                 views::warn(&[format!("the backup has {count} secret(s); pass --recovery-key to check their key")]);

@@ -1,9 +1,11 @@
 //! Reads a topology's checkpoints from the masters.
 
 use std::future::Future;
+use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 use squall::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
+use squall_proto::internal::FileRange;
 use squall_proto::v1;
 use squall_proto::v1::checkpoints_client::CheckpointsClient;
 use tonic::{Response, Status};
@@ -50,6 +52,12 @@ impl MastersStore {
         })
     }
 
+    /// Reads a range of a file, or all of it if the length is 0.
+    async fn read(&self, FileRange { name, offset, length }: FileRange) -> Result<Option<Bytes>, StoreError> {
+        let request = v1::ReadCheckpointFileRequest { topology: self.topology.clone(), name, offset, length };
+        Ok(self.ask(request, |mut client, request| async move { client.read_file(request).await }).await?.data)
+    }
+
     async fn set_hold(&self, name: &str, release: bool) -> Result<(), StoreError> {
         if self.killed.is_some() {
             return Ok(());
@@ -83,10 +91,11 @@ impl Store for MastersStore {
     }
 
     fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
-        Box::pin(async move {
-            let request = v1::ReadCheckpointFileRequest { topology: self.topology.clone(), name: name.to_owned() };
-            Ok(self.ask(request, |mut client, request| async move { client.read_file(request).await }).await?.data)
-        })
+        Box::pin(self.read(FileRange { name: name.to_owned(), ..FileRange::default() }))
+    }
+
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(self.read(FileRange::new(name, &range)))
     }
 
     fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {

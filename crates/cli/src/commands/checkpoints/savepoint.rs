@@ -75,13 +75,7 @@ pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode
     args.to.as_deref().map(create).transpose()?;
     let (checkpoint, hold) = hold(&source, args, session).await?;
     let is_abandoned = args.source.killed.is_some() && source.head().await?.is_some_and(|head| !head.at_rest);
-    let copied = copy(&source, &checkpoint, args.to.as_deref(), is_abandoned).await;
-    if let Err(error) = hold.release().await {
-        write_stderr(&format!(
-            "warning: checkpoint {} stays in its store for an hour: {error}\n",
-            checkpoint.id.number
-        ));
-    }
+    let copied = hold.during(copy(&source, &checkpoint, args.to.as_deref(), is_abandoned)).await;
     session.show(&copied?)
 }
 

@@ -45,5 +45,6 @@ pub(super) async fn start(
     stop: &mut Stop,
 ) -> Result<Option<(Node, Ready)>, CliError> {
     let data_dir = config.data_dir.clone();
-    lifecycle::ready(Node::start(config, secured, Env::machine()).await?, data_dir, stop).await
+    let env = Env { s3: super::s3::client(), ..Env::machine() };
+    lifecycle::ready(Node::start(config, secured, env).await?, data_dir, stop).await
 }

@@ -10,6 +10,7 @@ mod plan;
 mod processes;
 mod ready;
 mod renewal;
+pub mod s3;
 mod setup;
 mod side_by_side;
 mod up;

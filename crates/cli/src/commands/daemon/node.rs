@@ -119,14 +119,15 @@ pub fn node(args: &NodeArgs, output: Output) -> Result<ExitCode, CliError> {
 
 async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Result<ExitCode, CliError> {
     let mut stop = Stop::new(false)?;
-    let env = Env::machine();
+    let s3 = super::s3::client();
+    let env = Env { s3: s3.clone(), ..Env::machine() };
     let secured = (squall_master::Secured::of(&master, &env)?, squall_worker::Secured::of(&worker, now())?);
     let _reloads = reload_on_hangup([secured.0.certificate(), secured.1.certificate()])?;
     let folders = [master.data_dir.clone(), worker.data_dir.clone()];
     let (data_dir, advertise) = (common(&folders), master.advertise.clone());
     let master = squall_master::Node::start(master, secured.0, env).await?;
     // The worker does not wait for the master, so it adopts its slots at once, even without a quorum.
-    let worker = squall_worker::Node::start(worker, secured.1).await?;
+    let worker = squall_worker::Node::start(worker, secured.1, s3).await?;
     tokio::select! {
         ((), ()) = async { tokio::join!(master.ready(), worker.ready()) } => {}
         () = stop.requested() => {

@@ -45,5 +45,5 @@ pub(super) async fn start(
     stop: &mut Stop,
 ) -> Result<Option<(Node, Ready)>, CliError> {
     let data_dir = config.data_dir.clone();
-    lifecycle::ready(Node::start(config, secured).await?, data_dir, stop).await
+    lifecycle::ready(Node::start(config, secured, super::s3::client()).await?, data_dir, stop).await
 }

@@ -20,7 +20,7 @@ use super::tokens::{self, Invitation};
 use crate::client::{Client, Output, Settings, SettingsFlags, now, on_runtime, settings_file};
 use crate::commands::backup::{Backup, BucketArgs, FullBackup, SecretsArgs};
 use crate::commands::daemon::node_config;
-use crate::commands::offline;
+use crate::commands::{bucket, offline, views};
 use crate::error::CliError;
 use crate::file;
 use crate::output::{View, show};
@@ -44,6 +44,9 @@ pub struct InitArgs {
     /// Start with the topologies in this file or s3://BUCKET/KEY, from `masters backup --full`
     #[arg(long, value_name = "BACKUP")]
     restore: Option<PathBuf>,
+    /// Keep large checkpoint files in this s3://BUCKET/PREFIX, with the key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long = "bucket", value_name = "URL")]
+    bucket_url: Option<String>,
     #[command(flatten)]
     secrets: SecretsArgs,
     #[command(flatten)]
@@ -76,7 +79,11 @@ pub fn init(args: &InitArgs, output: Output) -> Result<ExitCode, CliError> {
 
 fn set_up(folder: &Folder, args: &InitArgs, output: Output) -> Result<(), CliError> {
     let machine = args.machine.resolve(folder.root(), None)?;
-    let open = |name: &PathBuf| on_runtime(Backup::open(name, &args.bucket))?.into_full(name);
+    if let Some(url) = &args.bucket_url {
+        on_runtime(bucket::check(args.bucket.for_cluster(url)?))?;
+    }
+
+    let open = |name: &PathBuf| on_runtime(Backup::open(name, &args.bucket, false))?.into_full(name);
     let backup = args.restore.as_ref().map(open).transpose()?;
 
     let random = Env::machine().random;
@@ -153,6 +160,13 @@ async fn invite(folder: &Folder, args: &InitArgs) -> Result<Founded, CliError> {
         master_key: folder.public_key("master")?,
     };
     client.change(|link| async move { NodesClient::new(link).join(request.clone()).await }).await?;
+
+    if let Some(url) = &args.bucket_url {
+        // The node must keep running, because the join tokens are shown only once.
+        if let Err(error) = bucket::set(&mut client, args.bucket.for_cluster(url)?).await {
+            views::warn(&[format!("the bucket is not set: {error}; run `squall masters bucket set {url}`")]);
+        }
+    }
 
     let workers = args.workers.unwrap_or(u8::from(args.masters == 1));
     let mut invitations = Vec::new();

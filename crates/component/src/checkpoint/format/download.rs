@@ -9,7 +9,8 @@ use squall_types::codes;
 use tokio::sync::Notify;
 
 use super::disk::{local_error, retry_while_full};
-use super::section::{CONCURRENT_PARTS, Section};
+use super::part::CONCURRENT_PARTS;
+use super::section::Section;
 use crate::checkpoint::retry;
 use crate::store::{Store, StoreError};
 

@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
-use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
+use bytes::Bytes;
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
 use squall_types::codes;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::store::StoreError;
 
@@ -21,12 +22,19 @@ pub(super) fn seal(magic: [u8; 4], body: &[u8]) -> Vec<u8> {
 
 /// Wraps the pieces of a body with this format number.
 pub(super) fn seal_as(format: u16, magic: [u8; 4], body: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.iter().map(|it| it.len()).sum::<usize>() + CHECKSUM_BYTES);
-    bytes.extend(magic);
-    bytes.extend(format.to_le_bytes());
-    body.iter().for_each(|piece| bytes.extend_from_slice(piece));
-    bytes.extend(xxh3_64(&bytes).to_le_bytes());
-    bytes
+    let (prefix, checksum) = around(format, magic, body);
+    [&[&prefix[..]], body, &[&checksum[..]]].concat().concat()
+}
+
+/// Returns the bytes before and after a body, so that the body need not be copied.
+pub(super) fn around(format: u16, magic: [u8; 4], body: &[&[u8]]) -> (Bytes, Bytes) {
+    let prefix = [&magic[..], &format.to_le_bytes()].concat();
+    let mut hasher = Xxh3Default::new();
+    hasher.update(&prefix);
+    for piece in body {
+        hasher.update(piece);
+    }
+    (prefix.into(), Bytes::copy_from_slice(&hasher.digest().to_le_bytes()))
 }
 
 /// Verifies `bytes` and returns the body. Errors begin with `subject`.
@@ -34,10 +42,10 @@ pub(super) fn open<'a>(magic: [u8; 4], bytes: &'a [u8], subject: &str) -> Result
     let intact = bytes.split_last_chunk().filter(|(rest, checksum)| xxh3_64(rest) == u64::from_le_bytes(**checksum));
     let parsed = intact.and_then(|(rest, _)| rest.strip_prefix(&magic)?.split_first_chunk());
     match parsed.map(|(format, body)| (u16::from_le_bytes(*format), body)) {
-        Some((FORMAT | FORMAT_WITH_RUNS, body)) => Ok(body),
+        Some((FORMAT | FORMAT_WITH_RUNS | FORMAT_WITH_LARGE_FILES, body)) => Ok(body),
         Some((format, _)) => Err(damaged(format_args!(
-            "{subject} has format {format}, but this release reads only formats {FORMAT} and {FORMAT_WITH_RUNS}; use the \
-             build that wrote it"
+            "{subject} has format {format}, but this release reads only formats {FORMAT}, {FORMAT_WITH_RUNS} and \
+             {FORMAT_WITH_LARGE_FILES}; use the build that wrote it"
         ))),
         None => Err(damaged(format_args!("{subject} is damaged: its checksum does not match"))),
     }

@@ -24,6 +24,9 @@ pub struct Checkpoint {
     /// The checkpoint's size before compression.
     pub bytes: u64,
     pub(super) manifest: Section,
+    /// The manifest's format, if it is above 5. The masters compare it with the formats that a program reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) format: Option<u16>,
 }
 
 /// The staged output of sinks that were removed before they confirmed its commit.

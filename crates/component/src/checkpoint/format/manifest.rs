@@ -8,14 +8,15 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
-use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Keying, key_groups_of_task};
 
 use super::envelope::FORMAT;
 use super::fit::ComponentEntry;
-use super::{Checkpoint, CheckpointId, Runs, Section, SectionReader, SectionWriter, damaged};
+use super::pack::Places;
+use super::{Checkpoint, CheckpointId, RunIndex, Runs, Section, SectionReader, SectionWriter, damaged};
 use crate::store::{Store, StoreError};
 
 /// Lists everything that a checkpoint contains, by stored name, key group and split.
@@ -151,8 +152,9 @@ impl TaskEntry {
     /// Returns the size of the task's data before compression.
     pub fn bytes(&self) -> u64 {
         let splits: usize = self.splits.iter().map(|(id, split)| id.len() + split.position.len()).sum();
-        let sections = self.state_sections().chain([&self.staged]);
-        sections.map(Section::bytes).fold(splits as u64, u64::saturating_add)
+        [self.state.bytes(), self.runs.bytes(), self.staged.bytes()]
+            .into_iter()
+            .fold(splits as u64, u64::saturating_add)
     }
 
     /// Returns `true` if the task has keyed state or timers.
@@ -160,7 +162,21 @@ impl TaskEntry {
         !self.state.is_empty() || !self.runs.is_empty()
     }
 
-    /// Iterates over the sections that hold keyed state and timers.
+    /// Makes the sections that a lane or a sink has written refer to the large files that hold their parts.
+    pub(crate) fn relocate(&mut self, places: &Places) {
+        places.apply(&mut self.state);
+        places.apply(&mut self.staged);
+    }
+
+    /// Returns `true` if releases before 0.5 cannot read the entry.
+    fn has_large_files(&self) -> bool {
+        let keys = self.target.iter().flat_map(|target| &target.keys);
+        let sections = self.state_sections().chain(&self.runs.pending).chain([&self.staged]).chain(keys);
+
+        self.runs.indexes().next().is_some() || sections.flat_map(|it| &it.parts).any(|part| part.extent.is_some())
+    }
+
+    /// Iterates over the sections that hold keyed state and timers, apart from those that index files list.
     pub(super) fn state_sections(&self) -> impl Iterator<Item = &Section> {
         std::iter::once(&self.state).chain(self.runs.sections())
     }
@@ -201,9 +217,7 @@ impl Manifest {
 
     /// Returns the part of [`bytes`](Self::bytes) that no earlier checkpoint has written.
     pub fn new_bytes(&self) -> u64 {
-        let parts = self.tasks.iter().flat_map(|task| task.runs.sections()).flat_map(|section| &section.parts);
-        let shared = parts.filter(|part| CheckpointId::of_file(&part.name) != Some(self.id));
-        self.bytes().saturating_sub(shared.map(|part| u64::from(part.bytes)).sum())
+        self.bytes().saturating_sub(self.tasks.iter().map(|task| task.runs.shared_bytes(self.id)).sum())
     }
 
     /// Returns all entries, sorted by component and index.
@@ -269,16 +283,28 @@ impl Manifest {
         SectionReader::over(store, sections, Some(groups.clone()))
     }
 
-    /// Returns the names of the files that other checkpoints may share.
+    /// Returns the names of the files that other checkpoints may share, apart from those that index files list.
     pub fn run_files(&self) -> BTreeSet<String> {
         let sections = self.tasks.iter().flat_map(|task| task.runs.sections().chain(&task.runs.pending));
-        sections.flat_map(|section| &section.parts).map(|part| part.name.clone()).collect()
+        sections.chain(self.indexes().map(|index| &index.section)).flat_map(Section::files).cloned().collect()
     }
 
-    /// Returns the lowest format number that can represent the manifest. A manifest with runs needs a newer number, so
-    /// that release 0.2.0 refuses it instead of ignoring the runs.
+    /// Iterates over the index files of all runs.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = &RunIndex> {
+        self.tasks.iter().flat_map(|task| task.runs.indexes())
+    }
+
+    /// Returns the lowest format number that can represent the manifest. An older release then refuses a manifest,
+    /// instead of ignoring what it does not know.
     pub(super) fn format(&self) -> u16 {
-        if self.tasks.iter().all(|task| task.runs.is_empty()) { FORMAT } else { FORMAT_WITH_RUNS }
+        let abandoned = self.abandoned.iter().flat_map(|it| &it.tasks);
+        if self.tasks.iter().chain(abandoned).any(TaskEntry::has_large_files) {
+            FORMAT_WITH_LARGE_FILES
+        } else if self.tasks.iter().all(|task| task.runs.is_empty()) {
+            FORMAT
+        } else {
+            FORMAT_WITH_RUNS
+        }
     }
 
     /// Stores the manifest, and returns the entry for the head.
@@ -286,10 +312,14 @@ impl Manifest {
         let mut writer = SectionWriter::named(self.id, "manifest".to_owned());
         writer.push(KeyGroup::NONE, &self.encode()?);
         let (manifest, mut parts) = writer.finish_in_files();
-        parts.iter_mut().for_each(|part| part.format = self.format());
+        let format = self.format();
+        for part in &mut parts {
+            part.format = format;
+        }
         try_join_all(parts.iter().map(|part| part.upload(store))).await?;
         let Self { id, topology_version, taken_at_ms, duration_ms, .. } = *self;
-        Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest })
+        let format = Some(format).filter(|it| *it > FORMAT_WITH_RUNS);
+        Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest, format })
     }
 
     pub(super) fn encode(&self) -> Result<Vec<u8>, StoreError> {

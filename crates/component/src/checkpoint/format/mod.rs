@@ -1,23 +1,27 @@
 //! The stored form of checkpoints.
 //!
 //! The [`Head`] is a cell that lists the retained checkpoints. Each checkpoint has a [`Manifest`], which lists the
-//! [`Section`]s of every task. A section is a sequence of records, split into immutable files called parts.
+//! [`Section`]s of every task. A section is a sequence of records, split into parts. A part is an
+//! immutable file, or a range of a large one.
 //!
 //! ```text
 //! envelope   magic 4 | format u16 | body | xxh3-64 of all before
 //! head       envelope "SQCH", body: JSON
 //! part       envelope "SQCP", body: one LZ4 block of at most 1 MiB
+//! large file several parts, one after another; or the state store's own file of a segment
 //! record     key group u16 | length u64 | bytes; records continue across parts
 //! segment    a section with one record: a segment of the state store
+//! run index  a section with one record: the segments of a run, as JSON
 //! manifest   a section with one record: JSON
 //! savepoint  envelope "SQSP", body: length u32 | manifest JSON; then, for each part: length u32 | part
 //! ```
 //!
-//! Numbers are little-endian. A part is named `LINEAGE-NUMBER-GENERATION-SECTION-ORDINAL`. Later checkpoints refer to the
+//! Numbers are little-endian. A file is named `LINEAGE-NUMBER-GENERATION-SECTION-ORDINAL`. Later checkpoints refer to the
 //! parts of a segment for as long as it is in use.
 //!
 //! Readers ignore unknown JSON keys, so optional data needs no new format number. A manifest that lists [`Runs`] has
-//! format 5, and so has its savepoint. Everything else has format 1.
+//! format 5, and so has its savepoint. A manifest that refers to a large file or a run index has format 6. Everything
+//! else has format 1.
 
 mod disk;
 mod download;
@@ -26,7 +30,12 @@ mod fit;
 mod head;
 mod id;
 mod inspect;
+mod link;
 mod manifest;
+mod pack;
+mod part;
+mod run_index;
+mod run_writer;
 mod runs;
 mod savepoint;
 mod section;
@@ -39,9 +48,12 @@ pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
 pub use inspect::{Item, KeyState};
 pub use manifest::{History, Manifest, SplitEntry, TargetEntry, TaskEntry};
-pub(crate) use runs::RunWriter;
+pub(crate) use pack::{Pack, Packer, Places};
+pub use part::Part;
+pub(crate) use run_index::RunIndex;
+pub(crate) use run_writer::RunWriter;
 pub use runs::{Runs, load_runs};
 pub use savepoint::{SavepointReader, write_last_savepoint, write_savepoint};
-pub use section::{Part, Section, SectionKind, SectionReader, SectionWriter};
+pub use section::{Section, SectionKind, SectionReader, SectionWriter};
 
 pub(super) use envelope::damaged;

@@ -1,22 +1,17 @@
 //! The sorted runs of a task's stored state in a checkpoint.
-//!
-//! Invariant: once a segment has been uploaded, every later checkpoint of the generation lists it for as long as it is
-//! in use. A checkpoint begins only after the previous one has committed, so it refers only to its own files and to
-//! those of the latest committed checkpoint.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use squall_state::{Horizons, Pool, Run, Sealed, Segment, SegmentInfo, SegmentLoader, StoredError};
-use squall_types::{KeyGroup, TaskId};
+use squall_state::{Horizons, Pool, Run, Segment, SegmentInfo, SegmentLoader};
 
 use super::disk::{local_error, retry_while_full};
-use super::id::RUN_SECTION;
-use super::section::{CONCURRENT_PARTS, INLINE_BYTES, PART_BYTES};
-use super::{CheckpointId, Downloads, Part, Section, SectionWriter};
+use super::part::CONCURRENT_PARTS;
+use super::run_index::{RunIndex, Segments};
+use super::{CheckpointId, Downloads, Section};
 use crate::checkpoint::retry;
 use crate::store::{Store, StoreError};
 
@@ -25,23 +20,46 @@ use crate::store::{Store, StoreError};
 #[serde(default)]
 pub struct Runs {
     /// Newest first.
-    runs: Vec<RunEntry>,
+    pub(super) runs: Vec<RunEntry>,
     /// The uploaded segments of merged runs that are not in use yet. A restore ignores them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) pending: Vec<Section>,
+    /// The index files of further such segments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) pending_indexes: Vec<RunIndex>,
     /// For each table with a TTL, the time up to which writes have expired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    horizons: Vec<(u32, u64)>,
+    pub(super) horizons: Vec<(u32, u64)>,
     /// The time of the clock by which entries expire. Releases before 0.4 used the wall clock, and record none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct RunEntry {
-    groups: Range<u16>,
-    keys: i64,
-    segments: Vec<(SegmentInfo, Section)>,
+pub(super) struct RunEntry {
+    pub groups: Range<u16>,
+    pub keys: i64,
+    /// Empty if the run has an index file.
+    pub segments: Segments,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<RunIndex>,
+}
+
+/// The place of a segment in the store, which the segment remembers.
+pub(super) struct Saved {
+    pub section: Section,
+    /// An index file that begins with this segment.
+    pub index: Option<RunIndex>,
+}
+
+impl Saved {
+    pub fn of(segment: &Segment) -> Option<Arc<Self>> {
+        segment.saved()
+    }
+
+    pub fn record(self, segment: &Segment) {
+        segment.set_saved(Arc::new(self));
+    }
 }
 
 impl Runs {
@@ -50,7 +68,22 @@ impl Runs {
         self.runs.is_empty()
     }
 
-    /// Iterates over the sections that a restore reads.
+    /// Returns the size of the runs before compression.
+    pub(super) fn bytes(&self) -> u64 {
+        let indexed = self.runs.iter().flat_map(|run| &run.index).map(|index| index.bytes);
+        self.sections().map(Section::bytes).chain(indexed).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the part of [`bytes`](Self::bytes) that checkpoints before `id` have listed.
+    pub(super) fn shared_bytes(&self, id: CheckpointId) -> u64 {
+        let is_earlier = |name: &str| CheckpointId::of_file(name) != Some(id);
+        let parts = self.sections().flat_map(|section| &section.parts).filter(|part| is_earlier(&part.name));
+        let indexes = self.runs.iter().flat_map(|run| &run.index).filter(|index| is_earlier(index.name()));
+
+        parts.map(|part| u64::from(part.bytes)).chain(indexes.map(|index| index.bytes)).fold(0, u64::saturating_add)
+    }
+
+    /// Iterates over the sections of the segments in use, apart from those that index files list.
     pub(super) fn sections(&self) -> impl Iterator<Item = &Section> {
         self.runs.iter().flat_map(|run| &run.segments).map(|(_, section)| section)
     }
@@ -59,92 +92,33 @@ impl Runs {
         self.runs.iter_mut().flat_map(|run| &mut run.segments).map(|(_, section)| section)
     }
 
-    /// Iterates over the names that the segments' files had on the machine that wrote them.
-    pub fn local_files(&self) -> impl Iterator<Item = &str> {
-        self.runs.iter().flat_map(|run| &run.segments).filter_map(|(info, _)| info.file.as_deref())
-    }
-}
-
-/// Runs `work` on another thread if it may block.
-async fn run<T: Send + 'static>(
-    may_block: bool,
-    work: impl FnOnce() -> Result<T, StoredError> + Send + 'static,
-) -> Result<T, StoreError> {
-    let result =
-        if may_block { tokio::task::spawn_blocking(work).await.map_err(StoreError::permanent)? } else { work() };
-    result.map_err(local_error)
-}
-
-/// Uploads the new segments of one task.
-pub(crate) struct RunWriter<U> {
-    id: CheckpointId,
-    task: TaskId,
-    upload: U,
-    /// The first checkpoint whose files may be reused. The store may have lost files of earlier checkpoints, so their
-    /// segments are uploaded again.
-    pub reuses_from: u64,
-    segments: usize,
-    /// The size of the segments that have been uploaded, before compression.
-    pub uploaded: usize,
-}
-
-impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> {
-    /// Creates a writer that stores each file with `upload`.
-    pub fn new(id: CheckpointId, task: TaskId, upload: U) -> Self {
-        Self { id, task, upload, reuses_from: 0, segments: 0, uploaded: 0 }
+    /// Iterates over all index files, including those of pending segments.
+    pub(super) fn indexes(&self) -> impl Iterator<Item = &RunIndex> {
+        self.runs.iter().flat_map(|run| &run.index).chain(&self.pending_indexes)
     }
 
-    /// Uploads the new segments of the runs in use. Then uploads about `allowance` bytes of the segments that a merge
-    /// has produced but that are not in use yet.
-    pub async fn write(&mut self, mut sealed: Sealed, allowance: usize) -> Result<Runs, StoreError> {
-        let (merged, horizons) = (std::mem::take(&mut sealed.merged), std::mem::take(&mut sealed.horizons));
-        let clock_ms = Some(sealed.clock_ms).filter(|time| *time > 0);
-        let mut entry = Runs { horizons: horizons.into_iter().collect(), clock_ms, ..Runs::default() };
-        for written in run(!sealed.is_ready(), || sealed.wait()).await? {
-            let mut segments = Vec::new();
-            for segment in &written.segments {
-                segments.push((segment.info().clone(), self.write_segment(segment).await?));
-            }
-            entry.runs.push(RunEntry { groups: written.groups.clone(), keys: written.keys, segments });
-        }
-        // Merging writes each change about three more times, and its uploads must keep up.
-        let limit = self.uploaded.saturating_mul(4).saturating_add(allowance);
-        for segment in &merged {
-            if self.uploaded < limit || segment.saved::<Section>().is_some() {
-                entry.pending.push(self.write_segment(segment).await?);
-            }
-        }
-        Ok(entry)
+    /// Forgets the segments that are not in use yet.
+    pub(super) fn drop_pending(&mut self) {
+        self.pending.clear();
+        self.pending_indexes.clear();
     }
 
-    async fn write_segment(&mut self, segment: &Arc<Segment>) -> Result<Section, StoreError> {
-        let is_reliable = |name: &str| CheckpointId::of_file(name).is_some_and(|id| id.number >= self.reuses_from);
-        if let Some(section) = segment.saved::<Section>().filter(|it| it.parts.iter().all(|it| is_reliable(&it.name))) {
-            return Ok(section);
-        }
-        self.segments += 1;
-        let mut writer = SectionWriter::named(self.id, format!("{RUN_SECTION}{}n{}", self.task.get(), self.segments));
-        let (mut start, bytes, mut uploads) = (0, segment.info().bytes, FuturesUnordered::new());
-        writer.begin(KeyGroup::NONE, bytes);
-        // The last piece includes the index.
-        let mut piece = Vec::with_capacity(bytes.min(2 * PART_BYTES));
-        while start < bytes {
-            let source = segment.clone();
-            let read = move || source.read_piece(start, PART_BYTES, &mut piece).map(|()| piece);
-            piece = run(segment.is_on_disk(), read).await?;
-            start += piece.len();
-            writer.append(&piece);
-            uploads.extend(writer.take_parts().into_iter().map(&self.upload));
-            while uploads.len() >= CONCURRENT_PARTS {
-                uploads.next().await.transpose()?;
+    /// Replaces the index files of the runs in use with their content.
+    pub(super) async fn expand(&mut self, store: &Arc<dyn Store>) -> Result<(), StoreError> {
+        for run in &mut self.runs {
+            if let Some(index) = run.index.take() {
+                run.segments = index.read(store).await?;
             }
         }
-        let (section, parts) = if bytes <= INLINE_BYTES { writer.finish() } else { writer.finish_in_files() };
-        uploads.extend(parts.into_iter().map(&self.upload));
-        while uploads.next().await.transpose()?.is_some() {}
-        self.uploaded += bytes;
-        segment.set_saved(section.clone());
-        Ok(section)
+        Ok(())
+    }
+
+    /// Returns `false` if no segment had a file with this name on the machine that wrote it.
+    pub fn may_have_local_file(&self, name: &str) -> bool {
+        self.runs.iter().any(|run| match &run.index {
+            Some(index) => index.may_have_local(name),
+            None => run.segments.iter().any(|(info, _)| info.file.as_deref() == Some(name)),
+        })
     }
 }
 
@@ -167,20 +141,11 @@ pub async fn load_runs(
         }
         for (number, entry) in task.runs.iter().enumerate() {
             let own = entry.groups.start.max(groups.start)..entry.groups.end.min(groups.end);
-            let mut segments = Vec::new();
-            for (info, section) in &entry.segments {
-                if !own.is_empty() && info.overlaps(&own) {
-                    let segment = match (Segment::open(pool, info), downloads) {
-                        (Some(segment), _) => segment,
-                        (None, Some(downloads)) if !section.parts.is_empty() && downloads.defers(info.bytes) => {
-                            retry_while_full(pool, || std::future::ready(downloads.add(pool, info, section))).await?
-                        }
-                        (None, _) => retry_while_full(pool, || load_segment(&**store, pool, info, section)).await?,
-                    };
-                    segment.set_saved(section.clone());
-                    segments.push(Arc::new(segment));
-                }
+            if own.is_empty() {
+                continue;
             }
+
+            let segments = load_run(store, pool, entry, &own, downloads).await?;
             if !segments.is_empty() {
                 let keys = entry.keys * own.len() as i64 / entry.groups.len() as i64;
                 runs.push((task.runs.len() - number, Run { segments, groups: own, keys }));
@@ -190,6 +155,40 @@ pub async fn load_runs(
     // The tasks have no keys in common, so their runs can be interleaved. That keeps the large runs last.
     runs.sort_by_key(|(height, _)| std::cmp::Reverse(*height));
     Ok((runs.into_iter().map(|(_, run)| run).collect(), horizons))
+}
+
+/// Loads the segments of one run that may hold `groups`.
+async fn load_run(
+    store: &Arc<dyn Store>,
+    pool: &Arc<Pool>,
+    entry: &RunEntry,
+    groups: &Range<u16>,
+    downloads: Option<&Downloads>,
+) -> Result<Vec<Arc<Segment>>, StoreError> {
+    let listed = match &entry.index {
+        Some(index) => Cow::Owned(retry!(index.read(store))?),
+        None => Cow::Borrowed(&entry.segments),
+    };
+
+    let mut segments = Vec::new();
+    for (info, section) in listed.iter().filter(|(info, _)| info.overlaps(groups)) {
+        let segment = match (Segment::open(pool, info), downloads) {
+            (Some(segment), _) => segment,
+            (None, Some(downloads)) if !section.parts.is_empty() && downloads.defers(info.bytes) => {
+                retry_while_full(pool, || std::future::ready(downloads.add(pool, info, section))).await?
+            }
+            (None, _) => retry_while_full(pool, || load_segment(&**store, pool, info, section)).await?,
+        };
+        Saved { section: section.clone(), index: None }.record(&segment);
+        segments.push(Arc::new(segment));
+    }
+
+    // An index names the local files, so a run that was downloaded or divided needs a new one.
+    let is_unchanged = segments.iter().map(|segment| segment.info()).eq(listed.iter().map(|(info, _)| info));
+    if is_unchanged && let Some((segment, (_, section))) = segments.first().zip(listed.first()) {
+        Saved { section: section.clone(), index: entry.index.clone() }.record(segment);
+    }
+    Ok(segments)
 }
 
 async fn load_segment(

@@ -1,4 +1,6 @@
 //! Savepoints: one file that holds a checkpoint's manifest and parts, without its staged output.
+//!
+//! A savepoint has neither large files nor index files, so any store and release 0.3 or later can import it.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -7,14 +9,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, SAVEPOINT_ATTACHMENT, savepoint_attachment};
+use squall_types::cluster::checkpoint_files::{
+    FORMAT_WITH_RUNS, MAX_FILE_BYTES, SAVEPOINT_ATTACHMENT, savepoint_attachment,
+};
 use squall_types::codes;
 
 use super::envelope::{self, CHECKSUM_BYTES, PREFIX_BYTES};
 use super::id::IMPORTED_SECTION;
 use super::manifest::Abandoned;
-use super::section::{CONCURRENT_PARTS, PartRef};
-use super::{Checkpoint, CheckpointId, Manifest, TaskEntry, damaged};
+use super::part::{CONCURRENT_PARTS, PartRef};
+use super::{Checkpoint, CheckpointId, Manifest, Section, TaskEntry, damaged};
 use crate::store::{Store, StoreError};
 
 const MAGIC: [u8; 4] = *b"SQSP";
@@ -72,17 +76,28 @@ async fn write_manifest_and_parts(
         let written = pieces.iter().try_for_each(|piece| out.write_all(piece));
         written.map_err(|error| StoreError::io("cannot write the savepoint", &error))
     };
-    manifest.tasks.iter_mut().for_each(|task| (task.staged, task.runs.pending) = Default::default());
-    manifest.tasks.iter_mut().flat_map(|task| &mut task.target).for_each(|target| target.keys = None);
+    for task in &mut manifest.tasks {
+        task.staged = Section::default();
+        task.runs.drop_pending();
+        task.runs.expand(&store).await?;
+        if let Some(target) = &mut task.target {
+            target.keys = None;
+        }
+    }
+
+    let stored = parts(&manifest);
+    for part in parts_mut(&mut manifest) {
+        part.extent = None;
+    }
+
     let json = manifest.encode()?;
     if json.len() > MAX_MANIFEST_BYTES {
         return Err(StoreError::permanent("the checkpoint's manifest is larger than 256 MiB"));
     }
     write(&[&envelope::seal_as(manifest.format(), MAGIC, &[&length_of(&json)[..], &json])])?;
-    for batch in parts(&manifest).chunks(CONCURRENT_PARTS) {
-        let fetches: Vec<_> = batch.iter().map(|part| part.fetch(&*store)).collect();
-        for (part, file) in batch.iter().zip(try_join_all(fetches).await?) {
-            part.decode(&file)?;
+    for batch in stored.chunks(CONCURRENT_PARTS) {
+        let reads: Vec<_> = batch.iter().map(|part| part.read_as_file(&*store)).collect();
+        for file in try_join_all(reads).await? {
             write(&[&length_of(&file), &file])?;
         }
     }
@@ -98,6 +113,19 @@ fn parts(manifest: &Manifest) -> Vec<PartRef> {
     let state = manifest.tasks.iter().flat_map(TaskEntry::state_sections);
     let abandoned = manifest.abandoned.iter().flat_map(|it| &it.tasks).map(|task| &task.staged);
     state.chain(abandoned).flat_map(|section| &section.parts).cloned().collect()
+}
+
+/// Like [`parts`], for changing them.
+fn parts_mut(manifest: &mut Manifest) -> Vec<&mut PartRef> {
+    let mut parts = Vec::new();
+    for task in &mut manifest.tasks {
+        parts.extend(&mut task.state.parts);
+        parts.extend(task.runs.sections_mut().flat_map(|section| &mut section.parts));
+    }
+    for task in manifest.abandoned.iter_mut().flat_map(|it| &mut it.tasks) {
+        parts.extend(&mut task.staged.parts);
+    }
+    parts
 }
 
 /// An open savepoint file. All its methods block, except where they are `async`.
@@ -141,6 +169,9 @@ impl SavepointReader {
         };
         header.extend(read_exactly(&mut input, length.min(MAX_MANIFEST_BYTES) + CHECKSUM_BYTES, &subject)?);
         let manifest = Manifest::decode(&envelope::open(MAGIC, &header, &subject)?[4..])?;
+        if manifest.format() > FORMAT_WITH_RUNS {
+            return Err(damaged(format_args!("{subject} is damaged: it refers to other files")));
+        }
         Ok(Self { subject, input, unread: parts(&manifest).into_iter(), manifest })
     }
 
@@ -161,16 +192,13 @@ impl SavepointReader {
     /// Copies the savepoint into `store` as checkpoint `id`, and returns the entry for the head.
     pub(crate) async fn import(mut self, store: &dyn Store, id: CheckpointId) -> Result<Checkpoint, StoreError> {
         let mut manifest = Manifest { id, topology_version: 0, ..self.manifest.clone() };
-        let mut names = Vec::new();
         for task in &mut manifest.tasks {
-            (task.staged, task.runs.pending) = Default::default();
-            for part in std::iter::once(&mut task.state).chain(task.runs.sections_mut()).flat_map(|it| &mut it.parts) {
-                part.name = id.file_name(IMPORTED_SECTION, names.len());
-                names.push(part.name.clone());
-            }
+            task.staged = Section::default();
+            task.runs.drop_pending();
         }
-        let abandoned = manifest.abandoned.iter_mut().flat_map(|it| &mut it.tasks);
-        for part in abandoned.flat_map(|task| &mut task.staged.parts) {
+
+        let mut names = Vec::new();
+        for part in parts_mut(&mut manifest) {
             part.name = id.file_name(IMPORTED_SECTION, names.len());
             names.push(part.name.clone());
         }

@@ -12,21 +12,12 @@ use serde::{Deserialize, Serialize};
 use squall_types::{KeyGroup, TaskId};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::part::{CONCURRENT_PARTS, PART_BYTES, Part, PartRef, RECORD_HEADER_BYTES, record_header};
 use super::{CheckpointId, damaged, envelope};
 use crate::store::{Store, StoreError};
 
-const MAGIC: [u8; 4] = *b"SQCP";
-/// The size of a full part before compression.
-pub(super) const PART_BYTES: usize = 1 << 20;
 /// A last part up to this size is kept in the manifest, so that a task with little state writes no file.
 pub(super) const INLINE_BYTES: usize = 8 << 10;
-/// The size of the sample that shows whether a part is worth compressing.
-const SAMPLE_BYTES: usize = 16 << 10;
-/// Smaller parts are always compressed.
-const MIN_SAMPLED_BYTES: usize = 16 * SAMPLE_BYTES;
-const RECORD_HEADER_BYTES: usize = 10;
-/// The number of parts that are read or written at once.
-pub(super) const CONCURRENT_PARTS: usize = 4;
 
 /// Distinguishes the sections of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,16 +42,18 @@ pub struct Section {
     ungrouped: bool,
 }
 
-/// The name and expected content of a part.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PartRef {
-    pub name: String,
-    /// The part's size before compression. `checksum` is the xxh3-64 hash of the same bytes.
-    pub bytes: u32,
-    checksum: u64,
-}
-
 impl Section {
+    /// Creates a section with one record, which has no key group and lies in `parts`.
+    pub(super) fn of_record(parts: Vec<PartRef>) -> Self {
+        let bytes = parts.iter().map(|part| u64::from(part.bytes)).sum();
+        Self { parts, bytes, ungrouped: true, ..Self::default() }
+    }
+
+    /// Iterates over the names of its files. A name is repeated for each part in the file.
+    pub(super) fn files(&self) -> impl Iterator<Item = &String> {
+        self.parts.iter().map(|part| &part.name)
+    }
+
     /// Returns the size of the records before compression.
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -94,78 +87,6 @@ impl Section {
         let piece = self.parts.get(number).cloned().map_or_else(|| Piece::Inline(self.inline.clone()), Piece::File);
         let bytes = load(store, &piece).await?;
         Ok(bytes.slice(if number == 0 { RECORD_HEADER_BYTES.min(bytes.len()) } else { 0 }..))
-    }
-}
-
-impl PartRef {
-    /// Returns the part's file, without verifying it.
-    pub(super) async fn fetch(&self, store: &dyn Store) -> Result<Bytes, StoreError> {
-        let file = store.get_file(&self.name).await?;
-        file.ok_or_else(|| damaged(format_args!("checkpoint file {} is missing", self.name)))
-    }
-
-    /// Verifies and decompresses the part's file.
-    pub(super) fn decode(&self, file: &Bytes) -> Result<Bytes, StoreError> {
-        let subject = format!("checkpoint file {}", self.name.escape_debug());
-        let block = envelope::open(MAGIC, file, &subject)?;
-        let length = PART_BYTES.min(self.bytes as usize);
-        let data = match (length >= MIN_SAMPLED_BYTES).then(|| block.strip_prefix(&*literals_header(length))).flatten()
-        {
-            Some(literals) => Some(file.slice_ref(literals)),
-            None => lz4_flex::block::decompress(block, length).ok().map(Bytes::from),
-        };
-        let data = data.filter(|data| data.len() == self.bytes as usize && xxh3_64(data) == self.checksum);
-        data.ok_or_else(|| damaged(format_args!("{subject} does not match its manifest")))
-    }
-}
-
-/// A piece of a section that must be uploaded before the checkpoint commits.
-#[derive(Clone)]
-pub struct Part {
-    name: String,
-    data: Bytes,
-    pub(super) format: u16,
-}
-
-impl Part {
-    /// Compresses the part and stores it durably. May be called again after an error.
-    ///
-    /// # Errors
-    /// Fails if the store does.
-    pub async fn upload(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let (name, file) = self.clone().into_file(store);
-        store.put_file(&name, file).await
-    }
-
-    /// Compresses the part, and returns the name and the content of its file in `store`.
-    pub(crate) fn into_file(self, store: &dyn Store) -> (String, Bytes) {
-        let (start, rest) = compress(&self.data, store.is_local());
-        (self.name, envelope::seal_as(self.format, MAGIC, &[&start, rest]).into())
-    }
-}
-
-/// Returns an LZ4 block in two pieces. Large data is compressed only if a sample of it shrinks by a third, because compressing random
-/// keys costs much CPU time and saves little space. For a local store, which writes faster, the sample must shrink by
-/// two thirds.
-fn compress(data: &[u8], is_local: bool) -> (Vec<u8>, &[u8]) {
-    let thirds = if is_local { 1 } else { 2 };
-    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
-    if data.len() < MIN_SAMPLED_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
-        return (lz4_flex::block::compress(data), &[]);
-    }
-    (literals_header(data.len()), data)
-}
-
-/// Returns the start of an LZ4 block that is a single run of at least 15 literals. Their number is 15 plus the sum of the
-/// bytes after the token.
-fn literals_header(length: usize) -> Vec<u8> {
-    let rest = length - 15;
-    [&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8]].concat()
-}
-
-impl std::fmt::Debug for Part {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Part({}, {} bytes)", self.name, self.data.len())
     }
 }
 
@@ -220,8 +141,7 @@ impl SectionWriter {
         } else {
             self.section.ungrouped = true;
         }
-        self.append(&number.to_le_bytes());
-        self.append(&(bytes as u64).to_le_bytes());
+        self.append(&record_header(group, bytes as u64));
     }
 
     /// Removes and returns the parts that are full, so that they can be uploaded while more are written.
@@ -267,7 +187,8 @@ impl SectionWriter {
 
     fn add_part(&mut self, data: Bytes) {
         let name = self.id.file_name(&self.name, self.section.parts.len());
-        self.section.parts.push(PartRef { name: name.clone(), bytes: data.len() as u32, checksum: xxh3_64(&data) });
+        let checksum = xxh3_64(&data);
+        self.section.parts.push(PartRef { name: name.clone(), bytes: data.len() as u32, checksum, extent: None });
         self.full.push(Part { name, data, format: envelope::FORMAT });
     }
 }
@@ -352,7 +273,7 @@ impl SectionReader {
 
 async fn load(store: &dyn Store, piece: &Piece) -> Result<Bytes, StoreError> {
     match piece {
-        Piece::File(part) => part.decode(&part.fetch(store).await?),
+        Piece::File(part) => part.read(store).await,
         Piece::Inline(text) => BASE64.decode(text).map(Bytes::from).map_err(|_| damaged("the manifest is damaged")),
     }
 }
@@ -371,21 +292,5 @@ mod tests {
             shared.push_shared(KeyGroup::NONE, pieces.into());
         }
         assert_eq!(shared.finish().0, copied.finish().0);
-    }
-
-    #[test]
-    fn a_part_is_compressed_only_if_it_shrinks_and_is_a_valid_block_either_way() {
-        let random: Vec<_> = (0..40_000_u64).flat_map(|number| xxh3_64(&number.to_le_bytes()).to_le_bytes()).collect();
-        for data in [&random[..], &random[..15 + 255 * 1_100]] {
-            let (start, rest) = compress(data, false);
-            let block = [&start, rest].concat();
-            assert!(block.ends_with(data));
-            assert!(lz4_flex::block::decompress(&block, data.len()).unwrap() == data);
-            let part = PartRef { name: String::new(), bytes: data.len() as u32, checksum: xxh3_64(data) };
-            let decode = |block: &[u8]| part.decode(&envelope::seal(MAGIC, block).into());
-            assert!(decode(&block).unwrap() == data);
-            assert!(decode(&block[..block.len() - 1]).is_err());
-        }
-        assert!(matches!(compress(&vec![7; PART_BYTES], true), (block, []) if block.len() < PART_BYTES / 100));
     }
 }

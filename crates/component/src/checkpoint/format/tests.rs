@@ -10,7 +10,7 @@ use squall_types::topology::{
 };
 use squall_types::{KeyGroup, StreamId, TaskId, codes};
 
-use super::section::PART_BYTES;
+use super::part::PART_BYTES;
 use super::*;
 use crate::store::{MemoryStore, Store, StoreError};
 
@@ -130,7 +130,7 @@ async fn a_missing_damaged_or_exchanged_part_is_an_error() {
     let manifest = sample(&*store, ID).await;
     let name = store.list_files().await.unwrap().remove(0);
     let file = store.get_file(&name).await.unwrap().unwrap();
-    let other = manifest.write(&*store).await.unwrap().manifest.parts[0].fetch(&*store).await.unwrap();
+    let other = manifest.write(&*store).await.unwrap().manifest.parts[0].read_as_file(&*store).await.unwrap();
     let with_format = |format: u8| {
         let mut bytes = file[..file.len() - 8].to_vec();
         bytes[4] = format;
@@ -143,7 +143,7 @@ async fn a_missing_damaged_or_exchanged_part_is_an_error() {
         (Some(file.slice(1..)), "is damaged"),
         (Some(other), "does not match its manifest"),
         (Some(with_format(4)), "has format 4"),
-        (Some(with_format(6)), "has format 6"),
+        (Some(with_format(7)), "has format 7"),
     ] {
         match content {
             Some(content) => store.put_file(&name, content).await.unwrap(),

@@ -238,9 +238,9 @@ impl Claim {
         let (store, head, shared) = (self.store.clone(), self.head.clone(), self.shared.clone());
         async move {
             let listed = store.list_files().await?;
-            shared.find_lost(&head, &listed);
-            let mut names = hold::unused_files(&head, listed, hold::now_ms());
-            shared.spare(&store, &head, &mut names).await?;
+            shared.find_lost(&store, &head, &listed).await?;
+
+            let names = shared.spare(&store, &head, hold::unused_files(&head, listed, hold::now_ms())).await?;
             if names.is_empty() { Ok(()) } else { store.delete_files(&names).await }
         }
     }
@@ -251,9 +251,19 @@ impl Claim {
         self.shared.newest_lost()
     }
 
+    /// Returns the number of files that the last clean-up has found in the store.
+    pub fn stored_files(&self) -> usize {
+        self.shared.stored_files()
+    }
+
     /// Returns the store's [`early_interval`](Store::early_interval).
     pub fn early_interval(&self) -> Option<std::time::Duration> {
         self.store.early_interval()
+    }
+
+    /// Returns the store's [`least_interval`](Store::least_interval).
+    pub fn least_interval(&self) -> std::time::Duration {
+        self.store.least_interval()
     }
 
     /// Returns a warning if the latest checkpoint is close to the store's size limit.

@@ -3,7 +3,9 @@
 //! A hold is an empty file named `hold-NUMBER-EXPIRY`. The holder writes it and then reads the head. The coordinator
 //! swaps the head and then lists the files. One of the two therefore sees the other's write.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use squall_types::cluster::checkpoint_files::HOLD_PREFIX;
@@ -14,11 +16,14 @@ use crate::store::{Store, StoreError};
 
 /// A hold that is not released ends after this time.
 const LIFETIME_MS: u64 = 60 * 60 * 1_000;
+/// The interval at which a hold is renewed during a copy. Several renewals can fail before it ends.
+const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
 
 /// Protects one checkpoint's files until it is released, or for an hour.
 #[must_use = "a hold that is not released wastes space for an hour"]
 pub struct Hold {
     store: Arc<dyn Store>,
+    number: u64,
     name: String,
 }
 
@@ -28,14 +33,41 @@ impl Hold {
     /// # Errors
     /// Fails if the store fails.
     pub async fn take(store: Arc<dyn Store>, checkpoint: &Checkpoint) -> Result<Option<Self>, StoreError> {
-        let name = format!("{HOLD_PREFIX}{}-{}", checkpoint.id.number, now_ms() + LIFETIME_MS);
+        let number = checkpoint.id.number;
+        let name = new_name(number);
         store.put_file(&name, Bytes::new()).await?;
         let head = Head::read(&*store).await?;
-        let hold = Self { store, name };
+        let hold = Self { store, number, name };
         if head.is_some_and(|(_, head)| head.retained().any(|retained| retained.id == checkpoint.id)) {
             return Ok(Some(hold));
         }
         hold.release().await.map(|()| None)
+    }
+
+    /// Renews the hold until `copy` has finished, and then releases it.
+    pub async fn during<T>(mut self, copy: impl Future<Output = T>) -> T {
+        let copied = tokio::select! {
+            biased;
+            copied = copy => copied,
+            never = self.keep_renewing() => match never {},
+        };
+
+        // Ignore errors, because a hold expires.
+        let _ = self.release().await;
+        copied
+    }
+
+    async fn keep_renewing(&mut self) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+
+            // The new name sorts after the old one, so a listing in pages finds at least one of them.
+            let name = new_name(self.number);
+            if name != self.name && self.store.put_file(&name, Bytes::new()).await.is_ok() {
+                let old = std::mem::replace(&mut self.name, name);
+                let _ = self.store.delete_files(&[old]).await;
+            }
+        }
     }
 
     /// Ends the hold.
@@ -45,6 +77,10 @@ impl Hold {
     pub async fn release(self) -> Result<(), StoreError> {
         self.store.delete_files(std::slice::from_ref(&self.name)).await
     }
+}
+
+fn new_name(number: u64) -> String {
+    format!("{HOLD_PREFIX}{number}-{}", now_ms() + LIFETIME_MS)
 }
 
 /// Selects the files to delete: expired holds, and the parts of obsolete checkpoints that are not held. The result may

@@ -7,6 +7,8 @@
 
 mod claim;
 mod hold;
+#[cfg(test)]
+mod large_tests;
 mod open;
 mod restore;
 #[cfg(test)]

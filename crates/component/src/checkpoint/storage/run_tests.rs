@@ -9,7 +9,7 @@ use squall_types::{KeyGroup, TaskId, Value, codes};
 use super::*;
 use crate::checkpoint::format::tests::{memory, topology};
 use crate::checkpoint::format::{
-    CheckpointId, Downloads, Head, Manifest, Part, RunWriter, TaskEntry, load_runs, write_savepoint,
+    CheckpointId, Downloads, Head, Manifest, Pack, RunWriter, TaskEntry, load_runs, write_savepoint,
 };
 
 const KEYS: i64 = 2_000;
@@ -54,8 +54,8 @@ async fn start(storage: &Storage, count: u16) -> Result<(Claim, Vec<Task>), Stor
 async fn commit(storage: &Storage, claim: &mut Claim, tasks: &mut [Task]) -> usize {
     let (id, store, mut entries, mut uploaded) = (claim.next_id(), storage.store(), Vec::new(), 0);
     for (task, index) in tasks.iter_mut().zip(0..) {
-        let upload = |part: Part| async move { part.upload(&**store).await };
-        let mut writer = RunWriter::new(id, TaskId::new(index + 2), upload);
+        let upload = |pack: Pack| async move { pack.put(&**store).await };
+        let mut writer = RunWriter::new(id, TaskId::new(index + 2), &**store, upload);
         let runs = writer.write(task.state.seal().unwrap(), 0).await.unwrap();
         uploaded += writer.uploaded;
         entries.push(TaskEntry { component: "count".to_owned(), index, runs, ..TaskEntry::default() });
@@ -82,7 +82,11 @@ async fn head(storage: &Storage) -> Head {
 async fn assert_no_leak(storage: &Storage) {
     let mut needed = BTreeSet::new();
     for checkpoint in head(storage).await.retained() {
-        needed.extend(Manifest::read(storage.store().clone(), checkpoint).await.unwrap().run_files());
+        let manifest = Manifest::read(storage.store().clone(), checkpoint).await.unwrap();
+        needed.extend(manifest.run_files());
+        for index in manifest.indexes() {
+            needed.extend(index.read_files(storage.store()).await.unwrap());
+        }
     }
     let names = storage.store().list_files().await.unwrap();
     assert_eq!(names.into_iter().filter(|name| CheckpointId::may_share(name)).collect::<BTreeSet<_>>(), needed);

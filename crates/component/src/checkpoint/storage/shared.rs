@@ -1,75 +1,139 @@
 //! Finds the files that retained checkpoints share with earlier ones, so that clean-up spares them.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use squall_types::codes::CHECKPOINT_DAMAGED;
+use squall_types::lock;
 
-use crate::checkpoint::format::{CheckpointId, Head, Manifest};
+use crate::checkpoint::format::{CheckpointId, Head, Manifest, RunIndex};
 use crate::store::{Store, StoreError};
 
-/// A checkpoint, and the names of its runs' files.
-type Listed = (CheckpointId, Arc<BTreeSet<String>>);
-
-/// Remembers the files of recent checkpoints, so that each manifest is read once at most.
-#[derive(Clone, Default)]
-pub(super) struct SharedFiles {
-    known: Arc<Mutex<Vec<Listed>>>,
-    lost: Arc<AtomicU64>,
+/// The files of a checkpoint's runs.
+struct RunFiles {
+    /// Those that its manifest lists, which include the index files.
+    listed: BTreeSet<String>,
+    indexes: Vec<RunIndex>,
 }
 
+#[derive(Default)]
+struct Known {
+    checkpoints: Vec<(CheckpointId, Arc<RunFiles>)>,
+    /// The files that each index lists, by its name.
+    indexed: BTreeMap<String, Arc<Vec<String>>>,
+    newest_lost: u64,
+    stored_files: usize,
+}
+
+/// Remembers the files of recent checkpoints, so that each manifest and each index is read once at most.
+#[derive(Clone, Default)]
+pub(super) struct SharedFiles(Arc<Mutex<Known>>);
+
 impl SharedFiles {
-    fn known(&self) -> MutexGuard<'_, Vec<Listed>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Records a manifest, and forgets the checkpoints that `head` no longer retains.
+    pub fn record(&self, head: &Head, manifest: &Manifest) {
+        self.insert(head, manifest);
     }
 
-    /// Records a manifest, and forgets the checkpoints that `head` no longer retains.
-    pub fn record(&self, head: &Head, manifest: &Manifest) -> Arc<BTreeSet<String>> {
-        let (files, mut known) = (Arc::new(manifest.run_files()), self.known());
-        known.retain(|(id, _)| *id != manifest.id && head.retained().any(|retained| retained.id == *id));
-        known.push((manifest.id, files.clone()));
+    fn insert(&self, head: &Head, manifest: &Manifest) -> Arc<RunFiles> {
+        let files = Arc::new(RunFiles { listed: manifest.run_files(), indexes: manifest.indexes().cloned().collect() });
+
+        let Known { checkpoints, indexed, .. } = &mut *lock(&self.0);
+        checkpoints.retain(|(id, _)| *id != manifest.id && head.retained().any(|retained| retained.id == *id));
+        checkpoints.push((manifest.id, files.clone()));
+        indexed.retain(|name, _| checkpoints.iter().any(|(_, files)| files.listed.contains(name)));
         files
     }
 
-    /// Records the files of the latest checkpoint that are not in `listed`, the content of the store.
-    pub fn find_lost(&self, head: &Head, listed: &[String]) {
-        let latest = head.latest.as_ref().map(|latest| latest.id);
-        let files = self.known().iter().find(|(id, _)| Some(*id) == latest).map(|(_, files)| files.clone());
-        let listed: BTreeSet<_> = listed.iter().collect();
-        let lost = files.iter().flat_map(|files| files.iter()).filter(|file| !listed.contains(file));
-        let newest = lost.filter_map(|file| CheckpointId::of_file(file)).map(|id| id.number).max();
-        self.lost.fetch_max(newest.unwrap_or(0), Ordering::Relaxed);
+    fn files_of(&self, checkpoint: CheckpointId) -> Option<Arc<RunFiles>> {
+        lock(&self.0).checkpoints.iter().find(|(id, _)| *id == checkpoint).map(|(_, files)| files.clone())
+    }
+
+    async fn files_in(&self, store: &Arc<dyn Store>, index: &RunIndex) -> Result<Arc<Vec<String>>, StoreError> {
+        let known = lock(&self.0).indexed.get(index.name()).cloned();
+        if let Some(files) = known {
+            return Ok(files);
+        }
+
+        let files = Arc::new(index.read_files(store).await?);
+        lock(&self.0).indexed.insert(index.name().to_owned(), files.clone());
+        Ok(files)
+    }
+
+    /// Records the files of the latest checkpoint that are not in `stored`, the content of the store.
+    pub async fn find_lost(&self, store: &Arc<dyn Store>, head: &Head, stored: &[String]) -> Result<(), StoreError> {
+        lock(&self.0).stored_files = stored.len();
+        let Some(files) = head.latest.as_ref().and_then(|latest| self.files_of(latest.id)) else { return Ok(()) };
+
+        let stored: BTreeSet<_> = stored.iter().collect();
+        let mut lost: Vec<_> = files.listed.iter().filter(|name| !stored.contains(name)).cloned().collect();
+        for index in &files.indexes {
+            match self.files_in(store, index).await {
+                Ok(names) => lost.extend(names.iter().filter(|name| !stored.contains(name)).cloned()),
+                Err(error) if error.code() == CHECKPOINT_DAMAGED => lost.push(index.name().to_owned()),
+                Err(error) => return Err(error),
+            }
+        }
+
+        let newest = lost.iter().filter_map(|name| CheckpointId::of_file(name)).map(|id| id.number).max();
+        let known = &mut *lock(&self.0);
+        known.newest_lost = known.newest_lost.max(newest.unwrap_or(0));
+        Ok(())
     }
 
     /// Returns the number of the newest checkpoint that has written a file that is lost, or 0.
     pub fn newest_lost(&self) -> u64 {
-        self.lost.load(Ordering::Relaxed)
+        lock(&self.0).newest_lost
     }
 
-    /// Removes the files that a retained checkpoint needs from `names`.
+    /// Returns the number of files in the last listing.
+    pub fn stored_files(&self) -> usize {
+        lock(&self.0).stored_files
+    }
+
+    /// Returns `names` without the files that a retained checkpoint needs.
     ///
     /// A later checkpoint shares only files of the latest one, so the result is also safe if `head` is outdated.
-    pub async fn spare(&self, store: &Arc<dyn Store>, head: &Head, names: &mut Vec<String>) -> Result<(), StoreError> {
-        let retained: Vec<_> = head.retained().collect();
-        for checkpoint in retained {
-            if !names.iter().any(|name| CheckpointId::may_share(name)) {
+    pub async fn spare(
+        &self,
+        store: &Arc<dyn Store>,
+        head: &Head,
+        names: Vec<String>,
+    ) -> Result<Vec<String>, StoreError> {
+        let (shared, mut unused): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| CheckpointId::may_share(name));
+        let mut shared = BTreeSet::from_iter(shared);
+
+        for checkpoint in Vec::from_iter(head.retained()) {
+            if shared.is_empty() {
                 break;
             }
-            let known = self.known().iter().find(|(id, _)| *id == checkpoint.id).map(|(_, files)| files.clone());
-            let files = match known {
+
+            // Nothing can restore a damaged checkpoint, so an older one must not stop the clean-up permanently.
+            let is_latest = head.latest.as_ref() == Some(checkpoint);
+            let is_excused = |error: &StoreError| error.code() == CHECKPOINT_DAMAGED && !is_latest;
+            let files = match self.files_of(checkpoint.id) {
                 Some(files) => files,
                 None => match Manifest::read(store.clone(), checkpoint).await {
-                    Ok(manifest) => self.record(head, &manifest),
-                    // Nothing can restore this checkpoint, so it must not stop the clean-up permanently.
-                    Err(error) if error.code() == CHECKPOINT_DAMAGED && head.latest.as_ref() != Some(checkpoint) => {
-                        continue;
-                    }
+                    Ok(manifest) => self.insert(head, &manifest),
+                    Err(error) if is_excused(&error) => continue,
                     Err(error) => return Err(error),
                 },
             };
-            names.retain(|name| !files.contains(name));
+
+            shared.retain(|name| !files.listed.contains(name));
+            for index in &files.indexes {
+                let names = match self.files_in(store, index).await {
+                    Ok(names) => names,
+                    Err(error) if is_excused(&error) => continue,
+                    Err(error) => return Err(error),
+                };
+                for name in names.iter() {
+                    shared.remove(name);
+                }
+            }
         }
-        Ok(())
+
+        unused.extend(shared);
+        Ok(unused)
     }
 }

@@ -161,9 +161,11 @@ impl Middleware {
                 dispatch(&mut routes, Request::from_parts(head, Body::new(axum::body::Body::from(body)))).await
             }
             (Place::Leader | Place::LeaderOrStale, _) => {
-                forward::Forwarding { core, call, until, routes, longest_message: self.longest_message }
-                    .run(request)
-                    .await
+                let mut longest_message = self.longest_message;
+                if call.path == table::ACCESS_FILE {
+                    longest_message = longest_message.max(crate::stores::checkpoint_files::MAX_MESSAGE);
+                }
+                forward::Forwarding { core, call, until, routes, longest_message }.run(request).await
             }
         }
     }

@@ -62,6 +62,7 @@ const fn many(path: &'static str, access: Access, place: Place) -> Call {
 }
 
 pub(super) const REVOKE_TOKEN: &str = "/squall.v1.Cluster/RevokeToken";
+pub(super) const ACCESS_FILE: &str = "/squall.internal.v1.Store/AccessFile";
 
 /// All methods of Squall's own services.
 pub(crate) const CALLS: &[Call] = &[
@@ -120,9 +121,16 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Checkpoints/SetHold", Role::Operate, Place::Leader),
     one("/squall.v1.Checkpoints/ListKilled", Role::Read, Place::Leader),
     one("/squall.v1.Checkpoints/DeleteKilled", Role::Operate, Place::Leader),
+    one("/squall.v1.Bucket/Get", Role::Operate, Place::Leader),
+    one("/squall.v1.Bucket/Set", Role::Admin, Place::Leader),
+    one("/squall.v1.Bucket/Remove", Role::Admin, Place::Leader),
+    one("/squall.v1.Bucket/Prune", Role::Admin, Place::Leader),
     many("/squall.v1.WorkerLink/Link", Access::Worker, Place::Leader),
     to_leader("/squall.internal.v1.Store/Access", Access::Worker),
-    to_leader("/squall.internal.v1.Store/AccessFile", Access::Worker),
+    to_leader(ACCESS_FILE, Access::Worker),
+    to_leader("/squall.internal.v1.Store/BeginUpload", Access::Worker),
+    to_leader("/squall.internal.v1.Store/EndUpload", Access::Worker),
+    many("/squall.internal.v1.BucketAccess/Prove", Access::Master, Place::Here),
     to_leader("/squall.internal.v1.SecretDelivery/Values", Access::Worker),
     many("/squall.internal.v1.SecretDelivery/GetKey", Access::Master, Place::Here),
     many("/squall.internal.v1.SecretDelivery/FetchKey", Access::Master, Place::Here),

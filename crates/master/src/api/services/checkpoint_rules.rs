@@ -5,10 +5,10 @@
 
 use std::cmp::Ordering;
 
-use squall_control::{Deployed, State, Supported, Target};
+use squall_control::{Deployed, HeadSummary, State, Supported, Target};
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
-use squall_types::cluster::checkpoint_files::{NEWEST_FORMAT, STORED_FORM};
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, HEAD_KEY, NEWEST_FORMAT, STORED_FORM};
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::{Checked, Component};
 
@@ -37,10 +37,11 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     }
     let Some(old) = old else { return Ok(()) };
     keeps_store(name, old, &new, options)?;
-    if !options.in_place && cannot_read(&new, old.shape().checked()) {
+    if !options.in_place && cannot_read(&new, old.shape().checked(), stored_format(state, name)) {
         let cause =
-            format!("that version of {name} was built with Squall 0.2, which cannot read the current checkpoints");
-        let next_step = "build it with this release, or submit it from a savepoint of the pre-upgrade checkpoint";
+            format!("that version of {name} was built with an older Squall, which cannot read the current checkpoints");
+        let next_step = "build it with this release, or kill the topology and submit it from a savepoint; Squall 0.2 needs \
+                         one of the pre-upgrade checkpoint";
         return Err(Fault::new(tonic::Code::FailedPrecondition, CHECKPOINTS_LEFT_BEHIND, cause, next_step));
     }
     // Check only submitted versions. A rollback must stay possible from a version that never wrote a checkpoint, and
@@ -51,12 +52,21 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     Ok(())
 }
 
+/// Returns the format of a topology's latest checkpoint, if it has large files.
+fn stored_format(state: &State, name: &TopologyName) -> Option<u64> {
+    HeadSummary::latest_format(&state.topology_cell(name, HEAD_KEY)?.value)
+}
+
 /// Returns `true` if both versions take checkpoints, and the program of `reader` is too old for those of `writer`.
-fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
+///
+/// A program writes large files only while no older version could resume, so they count only once they are `stored`.
+fn cannot_read(reader: &Checked, writer: &Checked, stored: Option<u64>) -> bool {
     let mut tables = writer.components().iter().flat_map(|component| component.keeps.values());
-    location(reader).and(location(writer)).is_some()
-        && !NEWEST_FORMAT.is_set(&reader.topology().config)
-        && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
+    let has_runs = tables.any(|table| table.key.to_string().starts_with(STORED_FORM));
+    let needed = stored.unwrap_or(if has_runs { FORMAT_WITH_RUNS.into() } else { 0 });
+
+    let newest = NEWEST_FORMAT.get(&reader.topology().config).map_or(0, u64::from);
+    location(reader).and(location(writer)).is_some() && newest < needed
 }
 
 /// Describes the ways in which `new` extends, converts or empties the state of `old`, so that `old` cannot read it again.
@@ -88,9 +98,8 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
         Target::Earlier(version) => &old.earlier_version(*version).ok()?.description,
     };
     let new = read::checked(read::topology(description).ok()?).ok()?;
-    if cannot_read(&new, old.shape().checked()) {
-        let warning =
-            "that version was built with Squall 0.2, and cannot start if the current one has committed a checkpoint";
+    if cannot_read(&new, old.shape().checked(), stored_format(state, name)) {
+        let warning = "that version was built with an older Squall, and cannot start if the current one has committed a checkpoint";
         return Some(warning.to_owned());
     }
 
@@ -116,7 +125,7 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
             "{changes}; this update cannot be rolled back, because version {version} cannot read the new state{kept}"
         ));
     }
-    cannot_read(old.shape().checked(), &new).then(|| {
+    cannot_read(old.shape().checked(), &new, None).then(|| {
         format!(
             "this update cannot be rolled back, because version {version} was built with Squall 0.2 and cannot read the \
              new checkpoints; {kept}"
@@ -217,7 +226,7 @@ mod tests {
         let edited = |stores: bool| {
             let submit = version(masters(), "i64");
             let mut description: Value = serde_json::from_str(&submit.description).unwrap();
-            description["config"][NEWEST_FORMAT.key()] = 2.into();
+            description["config"][NEWEST_FORMAT.key()] = FORMAT_WITH_RUNS.into();
             if stores {
                 description["components"][1]["keeps"]["values"] = json!({ "key": "stored key", "value": "i64" });
             }
@@ -230,6 +239,20 @@ mod tests {
         history.done(Command::Submit(Box::new(edited(true))));
         assert_eq!(refusal(&history, version(masters(), "i64"), false), Some(CHECKPOINTS_LEFT_BEHIND));
         assert_eq!(refusal(&history, edited(false), false), None);
+    }
+
+    #[test]
+    fn only_stored_large_files_rule_out_a_program_of_release_0_4() {
+        let reading = |format: u16| {
+            let mut description: Value = serde_json::from_str(&version(masters(), "i64").description).unwrap();
+            description["config"][NEWEST_FORMAT.key()] = format.into();
+            read::checked(read::topology(&description.to_string()).unwrap()).unwrap()
+        };
+        let stored = HeadSummary::latest_format(b"SQCH..{\"lineage\":1,\"latest\":{\"format\":6}}checksum");
+
+        assert!(!cannot_read(&reading(5), &reading(6), None));
+        assert!(cannot_read(&reading(5), &reading(6), stored));
+        assert!(!cannot_read(&reading(6), &reading(6), stored));
     }
 
     #[test]

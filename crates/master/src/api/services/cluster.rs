@@ -93,7 +93,8 @@ impl Cluster for ClusterService {
             ..known.status()
         };
         let mut status = self.with_snapshot(stale, status).await?;
-        status.notes.extend(squall_types::lock(&self.0.store_load).advice(tokio::time::Instant::now()));
+        let write_limit = self.0.checkpoint_files.limits().bytes_per_second;
+        status.notes.extend(squall_types::lock(&self.0.store_load).advice(tokio::time::Instant::now(), write_limit));
         if stale {
             // Include certificate issues, because they may be the reason that there is no leader.
             status.concerns.extend(crate::health::certificates::own(&self.0));

@@ -1,6 +1,8 @@
 //! The master's gRPC services, which validate requests and build responses.
 
+pub(crate) mod bucket;
 mod checkpoint_rules;
+pub(crate) mod checkpoints;
 mod chunks;
 pub(crate) mod cluster;
 mod costs;

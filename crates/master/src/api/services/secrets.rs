@@ -28,19 +28,18 @@ const MAX_VALUE_BYTES: usize = 32 << 10;
 #[derive(Clone)]
 pub(crate) struct SecretsService(pub Arc<Core>);
 
-impl SecretsService {
-    /// Returns a call's context, unless a secret would cross the network in plain text.
-    fn private<T>(&self, request: &Request<T>) -> Answer<RequestContext> {
-        let context = read::context(request)?;
-        let are_masters_local = self.0.master_addresses().iter().all(|address| is_loopback(address));
-        if self.0.uses_tls || (are_masters_local && is_loopback(context.origin.as_str())) {
-            return Ok(context);
-        }
-
-        let cause = "stored secrets need TLS, because this cluster's connections leave the machine";
-        let next_step = "turn on TLS, or use { env = \"NAME\" } or { file = \"PATH\" } in the pipeline";
-        Err(Fault::new(tonic::Code::FailedPrecondition, NEEDS_TLS, cause, next_step))
+/// Returns a call's context, unless a secret would cross the network in plain text.
+pub(super) fn private<T>(core: &Core, request: &Request<T>) -> Answer<RequestContext> {
+    let context = read::context(request)?;
+    let are_masters_local = core.master_addresses().iter().all(|address| is_loopback(address));
+    if core.uses_tls || (are_masters_local && is_loopback(context.origin.as_str())) {
+        return Ok(context);
     }
+
+    let cause = "stored secrets need TLS, because this cluster's connections leave the machine";
+    let next_step = "turn on TLS; or use { env = \"NAME\" } or { file = \"PATH\" } in a pipeline, and \
+                     --instance-credentials for a bucket";
+    Err(Fault::new(tonic::Code::FailedPrecondition, NEEDS_TLS, cause, next_step))
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -120,7 +119,7 @@ fn check_value(request: &v1::SetSecretRequest) -> Answer<()> {
 #[tonic::async_trait]
 impl Secrets for SecretsService {
     async fn set(&self, request: Request<v1::SetSecretRequest>) -> Result<Response<v1::SetSecretResponse>, Status> {
-        let context = self.private(&request)?;
+        let context = private(&self.0, &request)?;
         let request = request.into_inner();
         let meta = read::meta(request.mutation.clone(), context)?;
         let name: SecretName = read::parsed("name", &request.name)?;
@@ -214,7 +213,7 @@ impl SecretDelivery for SecretsService {
     ) -> Result<Response<internal::SecretValues>, Status> {
         let worker = read::parsed("worker", &request.get_ref().worker)?;
         let name: TopologyName = read::parsed("topology", &request.get_ref().topology)?;
-        link::may_be(&self.private(&request)?.caller, &worker)?;
+        link::may_be(&private(&self.0, &request)?.caller, &worker)?;
 
         self.0.barrier().await?;
         let id = self.0.read().secret_key();
@@ -239,7 +238,7 @@ impl SecretDelivery for SecretsService {
     }
 
     async fn get_key(&self, request: Request<internal::SecretKeyId>) -> Result<Response<internal::SecretKey>, Status> {
-        self.private(&request)?;
+        private(&self.0, &request)?;
         let key = self.0.secret_key.get(SecretKeyId(request.get_ref().id)).ok_or_else(secret_key::missing)?;
         Ok(Response::new(internal::SecretKey { key: key.reveal().into() }))
     }
@@ -248,7 +247,7 @@ impl SecretDelivery for SecretsService {
         &self,
         request: Request<internal::SecretKeyId>,
     ) -> Result<Response<internal::SecretKeyId>, Status> {
-        self.private(&request)?;
+        private(&self.0, &request)?;
         secret_key::obtain(&self.0, SecretKeyId(request.get_ref().id)).await?;
         Ok(Response::new(request.into_inner()))
     }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::ops::Bound;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,32 +17,44 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use squall_proto::internal::file_operation::Kind;
-use squall_proto::internal::{FileResult, ListFiles, PutFile};
+use squall_proto::internal::{FileRange, FileResult, ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
-use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, is_valid_name};
+use squall_types::cluster::checkpoint_files::{MAX_LARGE_FILE_BYTES, is_valid_name};
 use squall_types::{codes, lock};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::index::{Files, MIN_FILE_BYTES};
 use super::journal::{Journal, MAX_CONTENT_BYTES};
-use super::retention::lineage_of;
 use crate::api::fault::{Answer, Fault};
 
 /// Checkpoints leave this many bytes of the disk free for the Raft log, or a twentieth of the disk if that is less.
 const RESERVED_BYTES: u64 = 512 << 20;
-/// A file counts as at least this size, which limits the number of files.
-const MIN_FILE_BYTES: u64 = 64 << 10;
 /// The number of empty files that are accepted beyond the quota.
 const SPARE_FILES: u64 = 16;
-/// Limits writes, so that they leave disk bandwidth for the Raft log.
-pub(super) const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
-/// The number of intact files that one step of a scrub reads.
+/// One step of a scrub ends after this many intact files, or this many bytes.
 const SCRUB_FILES: usize = 4;
+const SCRUB_BYTES: usize = 4 << 20;
+const CHECKSUM_BYTES: u64 = 8;
 /// A file is reported once this many attempts to delete it have failed.
 const REPORTED_ATTEMPTS: u32 = 3;
 
-/// File sizes by topology and name.
-type Index = BTreeMap<TopologyName, BTreeMap<String, u64>>;
+type Index = BTreeMap<TopologyName, Files>;
+
+/// The limits of a master's checkpoint files.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskLimits {
+    /// The bytes that each topology may store.
+    pub quota: u64,
+    /// Limits writes, so that they leave disk bandwidth for the Raft log.
+    pub bytes_per_second: u64,
+}
+
+impl From<&crate::config::Limits> for DiskLimits {
+    fn from(limits: &crate::config::Limits) -> Self {
+        Self { quota: limits.checkpoints.get(), bytes_per_second: limits.checkpoint_writes.get() }
+    }
+}
 
 /// The failed attempts to delete a file.
 struct Undeleted {
@@ -56,7 +68,7 @@ pub(crate) struct Disk(Arc<Folder>);
 
 struct Folder {
     path: PathBuf,
-    quota: u64,
+    limits: DiskLimits,
     /// The lineages of killed topologies, whose files do not count towards the quota.
     exempt: Mutex<BTreeSet<u64>>,
     /// Recovered when the index is loaded.
@@ -72,13 +84,13 @@ struct Folder {
 }
 
 impl Disk {
-    /// Creates the store of a master. Each topology may store `quota` bytes. It touches the disk only when it is used.
-    pub(crate) fn new(data_dir: &Path, quota: u64) -> Self {
+    /// Creates the store of a master. It touches the disk only when it is used.
+    pub(crate) fn new(data_dir: &Path, limits: DiskLimits) -> Self {
         let (path, next_write) = (data_dir.join("checkpoints"), Instant::now().into());
         let journal = Journal::new(path.clone());
         Self(Arc::new(Folder {
             path,
-            quota,
+            limits,
             exempt: Mutex::default(),
             journal,
             index: Mutex::default(),
@@ -88,7 +100,11 @@ impl Disk {
         }))
     }
 
-    /// Performs an operation on this disk. A damaged file is reported as missing.
+    pub(crate) fn limits(&self) -> DiskLimits {
+        self.0.limits
+    }
+
+    /// Performs an operation on this disk. A damaged file is reported as missing, unless only a range is read.
     pub(crate) async fn access(&self, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
         validate(&operation)?;
         if let Kind::Put(PutFile { data, .. }) = &operation {
@@ -96,12 +112,15 @@ impl Disk {
             if *next > Instant::now() {
                 tokio::time::sleep_until(*next).await;
             }
-            *next = Instant::now() + Duration::from_secs_f64(data.len() as f64 / BYTES_PER_SECOND);
+            *next = Instant::now() + Duration::from_secs_f64(data.len() as f64 / self.0.limits.bytes_per_second as f64);
         }
         let topology = topology.clone();
         self.blocking(move |folder| match operation {
             Kind::Put(PutFile { name, data }) => folder.put(&topology, name, &data).map(|()| FileResult::default()),
             Kind::Get(name) => Ok(FileResult { data: folder.get(&topology, &name)?, ..FileResult::default() }),
+            Kind::GetRange(range) => {
+                Ok(FileResult { data: folder.get_range(&topology, &range)?, ..FileResult::default() })
+            }
             Kind::List(request) => folder.list(&topology, &request),
             Kind::Delete(files) => folder.delete(&topology, &files.names).map(|()| FileResult::default()),
         })
@@ -125,13 +144,19 @@ impl Disk {
         Some(format!("{}: {}", path.display(), file.last_error))
     }
 
+    /// Returns the number of files, or 0 if none has been accessed.
+    pub(super) fn file_count(&self) -> usize {
+        // The lock is held for a long time only during the first scan.
+        self.0.index.try_lock().map_or(0, |index| index.iter().flat_map(Index::values).map(Files::len).sum())
+    }
+
     /// Returns the names of all files, by topology.
     pub(super) async fn inventory(&self) -> Answer<BTreeMap<TopologyName, Vec<String>>> {
         if !self.0.path.exists() {
             return Ok(BTreeMap::new());
         }
         let names = |index: &mut Index| {
-            index.iter().map(|(topology, files)| (topology.clone(), files.keys().cloned().collect())).collect()
+            index.iter().map(|(topology, files)| (topology.clone(), files.names_after("").collect())).collect()
         };
         self.blocking(move |folder| folder.with_index(names)).await
     }
@@ -145,10 +170,15 @@ impl Disk {
             }
         }
         let mut intact = 0;
+        let mut bytes = 0;
         while intact < SCRUB_FILES
+            && bytes < SCRUB_BYTES
             && let Some((topology, name)) = queue.pop()
         {
-            intact += usize::from(self.access(&topology, Kind::Get(name)).await?.data.is_some());
+            if let Some(data) = self.access(&topology, Kind::Get(name)).await?.data {
+                intact += 1;
+                bytes += data.len();
+            }
         }
         Ok(())
     }
@@ -205,7 +235,9 @@ impl Folder {
             for file in fs::read_dir(folder)? {
                 let file = file?;
                 match file.file_name().to_str() {
-                    Some(name) if is_valid_name(name) => _ = files.insert(name.to_owned(), file.metadata()?.len()),
+                    Some(name) if is_valid_name(name) => {
+                        files.insert(name.to_owned(), file.metadata()?.len().saturating_sub(CHECKSUM_BYTES));
+                    }
                     Some(name) if name.ends_with(".tmp") => fs::remove_file(file.path())?,
                     Some(_) | None => {}
                 }
@@ -216,16 +248,8 @@ impl Folder {
 
     /// Returns the bytes that count towards a topology's quota once a file is written, or 0 if that file is exempt.
     fn usage(&self, topology: &TopologyName, name: &str, size: u64) -> io::Result<u64> {
-        let exempt = self.exempt.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = |name: &str| lineage_of(name).is_none_or(|lineage| !exempt.contains(&lineage));
-        if !counts(name) {
-            return Ok(0);
-        }
-
-        self.with_index(|index| {
-            let others = index.get(topology).into_iter().flatten().filter(|(other, _)| *other != name && counts(other));
-            others.map(|(_, size)| *size).chain([size]).map(|size| size.max(MIN_FILE_BYTES)).sum()
-        })
+        let exempt = lock(&self.exempt);
+        self.with_index(|index| index.get(topology).unwrap_or(&Files::default()).usage_with(name, size, &exempt))
     }
 
     fn put(&self, topology: &TopologyName, name: String, data: &[u8]) -> io::Result<()> {
@@ -233,8 +257,8 @@ impl Folder {
         let used = self.usage(topology, &name, size)?;
         // Allow a few empty files beyond the quota, because a savepoint's hold is one and must stay possible at the
         // limit.
-        if used > self.quota + if data.is_empty() { SPARE_FILES * MIN_FILE_BYTES } else { 0 } {
-            let limit = self.quota >> 20;
+        if used > self.limits.quota + if data.is_empty() { SPARE_FILES * MIN_FILE_BYTES } else { 0 } {
+            let limit = self.limits.quota >> 20;
             let message =
                 format!("the checkpoints of {topology} have reached the masters' limits.checkpoints of {limit} MiB");
             return Err(io::Error::new(ErrorKind::QuotaExceeded, message));
@@ -253,7 +277,7 @@ impl Folder {
         let checksum = xxh3_64(data).to_le_bytes();
         let path = format!("{}/{name}", folder_name(topology));
         if data.len() <= MAX_CONTENT_BYTES && self.journal.put(path, [data, &checksum[..]].concat()) {
-            return self.with_index(|index| _ = index.entry(topology.clone()).or_default().insert(name, size));
+            return self.with_index(|index| index.entry(topology.clone()).or_default().insert(name, size));
         }
 
         let temporary = folder.join(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
@@ -291,11 +315,23 @@ impl Folder {
         self.delete(topology, &[name.to_owned()]).map(|()| None)
     }
 
+    fn get_range(&self, topology: &TopologyName, request: &FileRange) -> io::Result<Option<Bytes>> {
+        let Some(size) = self.with_index(|index| index.get(topology)?.size(&request.name))? else { return Ok(None) };
+        let mut data = vec![0; request.range().end.min(size).saturating_sub(request.offset) as usize];
+
+        let file = File::open(self.of(topology).join(&request.name));
+        match file.and_then(|file| file.read_exact_at(&mut data, request.offset)) {
+            Ok(()) => Ok(Some(data.into())),
+            // Another master may have an intact copy, and the scrub replaces this one.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     fn list(&self, topology: &TopologyName, request: &ListFiles) -> io::Result<FileResult> {
         self.with_index(|index| {
             let Some(files) = index.get(topology) else { return FileResult::default() };
-            let following = files.range::<str, _>((Bound::Excluded(request.after.as_str()), Bound::Unbounded));
-            request.page(following.map(|(name, _)| name.clone()))
+            request.page(files.names_after(&request.after))
         })
     }
 
@@ -328,7 +364,7 @@ impl Folder {
     }
 
     fn contains(&self, topology: &TopologyName, name: &str) -> io::Result<bool> {
-        self.with_index(|index| index.get(topology).is_some_and(|files| files.contains_key(name)))
+        self.with_index(|index| index.get(topology).is_some_and(|files| files.size(name).is_some()))
     }
 }
 
@@ -344,12 +380,14 @@ fn folder_name(topology: &TopologyName) -> String {
 }
 
 /// Refuses an operation with an unsafe name or too much data.
-pub(super) fn validate(operation: &Kind) -> Answer<()> {
+pub(crate) fn validate(operation: &Kind) -> Answer<()> {
     let names = match operation {
-        Kind::Put(PutFile { data, .. }) if data.len() > MAX_FILE_BYTES => {
-            return Err(Fault::field("data", "a checkpoint file holds at most 2 MiB"));
+        Kind::Put(PutFile { data, .. }) if data.len() > MAX_LARGE_FILE_BYTES => {
+            return Err(Fault::field("data", "a checkpoint file holds at most 10 MiB"));
         }
-        Kind::Put(PutFile { name, .. }) | Kind::Get(name) => std::slice::from_ref(name),
+        Kind::Put(PutFile { name, .. }) | Kind::Get(name) | Kind::GetRange(FileRange { name, .. }) => {
+            std::slice::from_ref(name)
+        }
         Kind::List(_) => &[],
         Kind::Delete(files) => &files.names,
     };
@@ -391,6 +429,10 @@ mod tests {
         "a.b".parse().unwrap()
     }
 
+    fn open(dir: &tempfile::TempDir, quota: u64) -> Disk {
+        Disk::new(dir.path(), DiskLimits { quota, bytes_per_second: 128 << 20 })
+    }
+
     async fn put(disk: &Disk, name: &str, size: usize) -> Result<(), squall_types::Code> {
         let put = Kind::Put(PutFile { name: name.to_owned(), data: vec![7; size].into() });
         disk.access(&topology(), put).await.map(drop).map_err(|fault| fault.code())
@@ -403,7 +445,7 @@ mod tests {
     #[tokio::test]
     async fn a_restart_keeps_files_and_a_damaged_one_is_never_served() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::new(dir.path(), 1 << 20);
+        let disk = open(&dir, 1 << 20);
         for (name, size) in [("damaged", MAX_CONTENT_BYTES + 1), ("empty", 0), ("intact", 100)] {
             put(&disk, name, size).await.unwrap();
         }
@@ -412,12 +454,18 @@ mod tests {
         // A power cut can truncate a small file, because only the journal was synced.
         fs::write(folder.join("intact"), "").unwrap();
         fs::write(folder.join("3.tmp"), "unfinished").unwrap();
-        let disk = Disk::new(dir.path(), 1 << 20);
+        let disk = open(&dir, 1 << 20);
         for (name, size) in [("damaged", None), ("empty", Some(0)), ("intact", Some(100)), ("missing", None)] {
             let read = disk.access(&topology(), Kind::Get(name.to_owned())).await.unwrap();
             assert_eq!(read.data, size.map(|size| vec![7; size].into()), "{name}");
         }
         assert_eq!(list(&disk).await, ["empty", "intact"]);
+
+        for (range, size) in [(10..20, 10), (90..200, 10), (200..300, 0)] {
+            let read = disk.access(&topology(), Kind::GetRange(FileRange::new("intact", &range))).await.unwrap();
+            assert_eq!(read.data, Some(vec![7; size].into()), "{range:?}");
+        }
+
         disk.remove(topology(), list(&disk).await).await.unwrap();
         assert!(!folder.exists() && disk.inventory().await.unwrap().is_empty());
     }
@@ -425,7 +473,7 @@ mod tests {
     #[tokio::test]
     async fn a_scrub_finds_damaged_and_missing_files_that_nothing_reads() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, mut queue) = (Disk::new(dir.path(), 1 << 20), Vec::new());
+        let (disk, mut queue) = (open(&dir, 1 << 20), Vec::new());
         for name in ["a", "b", "c", "d", "e", "f"] {
             put(&disk, name, 100).await.unwrap();
         }
@@ -441,7 +489,7 @@ mod tests {
     #[tokio::test]
     async fn a_topology_cannot_exceed_its_quota_or_leave_its_folder() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::new(dir.path(), 2 * MIN_FILE_BYTES);
+        let disk = open(&dir, 2 * MIN_FILE_BYTES);
         for name in ["a", "b", "b"] {
             put(&disk, name, 1).await.unwrap();
         }
@@ -452,7 +500,7 @@ mod tests {
             .unwrap();
         assert_eq!(put(&disk, "c", 1).await, Ok(()));
         assert_eq!(put(&disk, "../c", 1).await, Err(codes::BAD_REQUEST));
-        assert_eq!(put(&disk, "c", MAX_FILE_BYTES + 1).await, Err(codes::BAD_REQUEST));
+        assert_eq!(put(&disk, "c", MAX_LARGE_FILE_BYTES + 1).await, Err(codes::BAD_REQUEST));
         assert_eq!(list(&disk).await, ["b", "c"]);
     }
 }

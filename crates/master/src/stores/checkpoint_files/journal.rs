@@ -22,7 +22,7 @@ use squall_types::lock;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size limit of a file in the journal.
-pub(super) const MAX_CONTENT_BYTES: usize = 64 << 10;
+pub(crate) const MAX_CONTENT_BYTES: usize = 64 << 10;
 /// The journal accepts no file while it holds this many bytes of existing files. This bounds the time of a compaction.
 const MAX_LIVE_BYTES: usize = 16 << 20;
 /// The journal is compacted once it exceeds twice the size of the existing files by this much.

@@ -24,6 +24,8 @@ const ROUND: Duration = Duration::from_secs(3);
 /// After this many rounds without a change, a topology's files are compared only every [`IDLE_ROUNDS`] rounds.
 const ACTIVE_ROUNDS: u64 = 3;
 const IDLE_ROUNDS: u64 = 10;
+/// A comparison reads all names, so one round is skipped for each this many files.
+const FILES_PER_ROUND: usize = 2_048;
 
 /// The state of one topology in the previous round.
 #[derive(Default)]
@@ -48,12 +50,24 @@ impl Observed {
 /// Runs on every master until it stops.
 pub(crate) async fn maintain(core: Arc<Core>) {
     let (mut observed, mut unverified) = (BTreeMap::new(), Vec::new());
+    let mut skipped = 0;
     loop {
         tokio::time::sleep(ROUND).await;
         // Checkpoints can share a file for months, and only a restore on another machine would read it.
         let scrubbed = core.checkpoint_files.scrub(&mut unverified).await;
         let expired = expire_killed(&core).await;
-        if let Err(fault) = round(&core, &mut observed).await.and(scrubbed).and(expired) {
+
+        let killed = core.read().killed_checkpoints().iter().map(|it| it.lineage).collect();
+        core.checkpoint_files.exempt(killed);
+
+        let mut compared = Ok(());
+        skipped += 1;
+        if skipped > core.checkpoint_files.file_count() / FILES_PER_ROUND || core.checkpoint_files.is_low() {
+            skipped = 0;
+            compared = round(&core, &mut observed).await;
+        }
+
+        if let Err(fault) = compared.and(scrubbed).and(expired) {
             tracing::warn!(code = %fault.code(), "cannot maintain checkpoint files: {}", fault.failure().cause);
         }
     }
@@ -61,9 +75,6 @@ pub(crate) async fn maintain(core: Arc<Core>) {
 
 /// Runs one pass of maintenance.
 async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> Answer<()> {
-    let killed = core.read().killed_checkpoints().iter().map(|it| it.lineage).collect();
-    core.checkpoint_files.exempt(killed);
-
     let own = core.checkpoint_files.inventory().await?;
     let mut before = std::mem::take(observed);
     let mut result = Ok(());
@@ -160,7 +171,8 @@ async fn listed_by(core: &Core, topology: &TopologyName, replica: &Replica) -> A
 async fn copy(core: &Core, topology: &TopologyName, names: Vec<String>) -> Answer<()> {
     for name in names {
         // The file may have been deleted since it was listed. If not, the next round tries again.
-        if let Some(data) = replicas::get(core, topology, &name).await.ok().and_then(|result| result.data) {
+        let read = replicas::access(core, topology, Kind::Get(name.clone())).await;
+        if let Some(data) = read.ok().and_then(|result| result.data) {
             core.checkpoint_files.access(topology, Kind::Put(PutFile { name, data })).await?;
         }
     }

@@ -8,9 +8,10 @@ use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::file_replicas_client::FileReplicasClient;
 use squall_proto::internal::{FileOperation, FileResult, ReplicaRequest};
 use squall_proto::{Failure, MAX_RESPONSE_BYTES};
+use squall_types::cluster::checkpoint_files::transfer_time;
 use squall_types::cluster::{RaftId, TopologyName};
-use squall_types::{codes, lock};
-use tokio::time::{Instant, timeout};
+use squall_types::codes;
+use tokio::time::timeout;
 
 use super::disk;
 use crate::api::fault::{Answer, Fault};
@@ -44,6 +45,7 @@ pub(super) fn replicas(core: &Core) -> Vec<Replica> {
 impl Replica {
     /// Performs an operation on this replica. The cause of an error names the master.
     pub(super) async fn access(&self, core: &Core, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
+        let limit = TIMEOUT + transfer_time(operation.written_bytes());
         let call = async {
             if self.id == core.local.id {
                 return core.checkpoint_files.access(topology, operation).await;
@@ -59,7 +61,7 @@ impl Replica {
                 None => unavailable(status.message()),
             })
         };
-        let result = timeout(TIMEOUT, call).await.unwrap_or_else(|_| Err(unavailable("timed out")));
+        let result = timeout(limit, call).await.unwrap_or_else(|_| Err(unavailable("timed out")));
         result.map_err(|fault| with_cause(&fault, format!("master {}: {}", self.name, fault.failure().cause)))
     }
 }
@@ -67,10 +69,9 @@ impl Replica {
 /// Performs an operation on the masters' store as a whole.
 pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
     disk::validate(&operation)?;
-    lock(&core.store_load).record(Instant::now(), topology, &operation);
 
     match operation {
-        Kind::Get(name) => get(core, topology, &name).await,
+        Kind::Get(_) | Kind::GetRange(_) => get(core, topology, &operation).await,
         Kind::List(ref request) => Ok(request.merge(on_majority(core, topology, &operation).await?)),
         Kind::Put(_) | Kind::Delete(_) => on_majority(core, topology, &operation).await.map(|_| FileResult::default()),
     }
@@ -78,13 +79,14 @@ pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind
 
 /// Reads a file from any master. The file counts as missing only if every master lacks it, because the membership may
 /// have changed since it was written.
-pub(super) async fn get(core: &Core, topology: &TopologyName, name: &str) -> Answer<FileResult> {
+async fn get(core: &Core, topology: &TopologyName, read: &Kind) -> Answer<FileResult> {
+    let name = read.read().map_or("", |(name, _)| name);
     let (own, others): (Vec<_>, Vec<_>) = replicas(core).into_iter().partition(|replica| replica.id == core.local.id);
     let mut failed = None;
     for group in [own, others] {
         let mut reads = FuturesUnordered::new();
         for replica in &group {
-            reads.push(replica.access(core, topology, Kind::Get(name.to_owned())));
+            reads.push(replica.access(core, topology, read.clone()));
         }
         while let Some(result) = reads.next().await {
             match result {

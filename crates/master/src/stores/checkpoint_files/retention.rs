@@ -14,7 +14,7 @@ use squall_types::cluster::{TopologyName, UnixMillis};
 const LINEAGE_DIGITS: usize = 16;
 
 /// Returns the lineage that a file belongs to, or `None` for a file such as a hold.
-pub(super) fn lineage_of(name: &str) -> Option<u64> {
+pub(crate) fn lineage_of(name: &str) -> Option<u64> {
     let (digits, _) = name.split_once('-').filter(|(digits, _)| digits.len() == LINEAGE_DIGITS)?;
     u64::from_str_radix(digits, 16).ok()
 }

@@ -23,6 +23,7 @@ use super::reached::{covers, has_spouts, wanted_of, wants_acks};
 use super::state::{Link, LinkLane, PeerMap, PeerState, PendingDial};
 use crate::control::Phase;
 use crate::lane::LaneEvent;
+use crate::slot::lanes::sending_tasks;
 use crate::slot::migration::Migration;
 use crate::slot::registry::AnyInbox;
 use crate::transport::{ConnectError, Hello, Left, Transport};
@@ -338,7 +339,8 @@ impl PeerManager {
         }
         for (lane, outbound) in reached.lanes {
             let senders = self.common.lanes().sending_to(&self.common.topology, lane.component.into());
-            let inbox = Arc::new(Inbox::aligned(self.common.bound, senders));
+            let bound = self.common.bound.of_proxy(sending_tasks(&self.common.topology, lane.component.into()));
+            let inbox = Arc::new(Inbox::aligned(bound, senders));
             let channel = Channelled::new(outbound, self.common.clone(), reached.version);
             let carrying = link::carry_rows(channel, lane.clone(), inbox.clone());
             let (slot, epoch) = (slot.clone(), link.epoch);

@@ -259,6 +259,10 @@ impl Inbound for RowsIn {
         self.inbox.row_cost_ns()
     }
 
+    fn senders(&self) -> u32 {
+        self.inbox.senders()
+    }
+
     fn spare(&mut self) -> Batch {
         std::mem::take(&mut self.spare)
     }

@@ -1,8 +1,6 @@
 //! Checkpoints of state in the state store.
 
-use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -197,16 +195,14 @@ fn run(program: Program, folder: &Path, rows: u64) -> squall::Outcome {
     outcome
 }
 
-/// Damages a file in place. Returns `false` if it is gone or still too short, because it belongs to a background merge
-/// that has outlived the run. No checkpoint refers to such a file.
+/// Replaces a file with a damaged copy, because the checkpoint may share the original. Returns `false` if it is gone or
+/// still too short, because it belongs to a background merge that has outlived the run.
 fn flip_a_bit(path: &Path) -> bool {
-    const OFFSET: u64 = 1_000;
-
     let flip = || {
-        let file = File::options().read(true).write(true).open(path)?;
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, OFFSET)?;
-        file.write_all_at(&[byte[0] ^ 1], OFFSET)
+        let mut bytes = std::fs::read(path)?;
+        *bytes.get_mut(1_000).ok_or(ErrorKind::UnexpectedEof)? ^= 1;
+        std::fs::remove_file(path)?;
+        std::fs::write(path, bytes)
     };
 
     match flip() {

@@ -76,6 +76,8 @@ const LINK: &str = "/squall.v1.WorkerLink/Link";
 const PACKAGE: &str = "/squall.v1.Blobs/Get";
 const STORE: &str = "/squall.internal.v1.Store/Access";
 const STORE_FILE: &str = "/squall.internal.v1.Store/AccessFile";
+const BEGIN_UPLOAD: &str = "/squall.internal.v1.Store/BeginUpload";
+const END_UPLOAD: &str = "/squall.internal.v1.Store/EndUpload";
 const SEED: &str = "/squall.internal.v1.Formation/Seed";
 const RAFT: &str = "/squall.internal.v1.Raft/Messages";
 
@@ -137,7 +139,9 @@ fn daemon_methods_require_a_certificate_of_that_kind_of_daemon() {
     assert!(ask(LINK, None, Some(&master), STRICT).is_ok(), "masters carry workers' streams");
     assert_eq!(refused(ask(LINK, None, Some(&admin), STRICT)), "SQ6203");
     assert!(ask(PACKAGE, None, Some(&worker), STRICT).is_ok(), "which one, the service asks");
-    for call in protected().filter(|call| ![SECRET_VALUES, LINK, PACKAGE, STORE, STORE_FILE].contains(&call.path)) {
+
+    let for_workers = [SECRET_VALUES, LINK, PACKAGE, STORE, STORE_FILE, BEGIN_UPLOAD, END_UPLOAD];
+    for call in protected().filter(|call| !for_workers.contains(&call.path)) {
         assert_eq!(refused(ask(call.path, None, Some(&worker), STRICT)), "SQ6203", "{}", call.path);
     }
 }

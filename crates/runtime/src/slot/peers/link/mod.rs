@@ -274,7 +274,7 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
                 common.control.add_feedback(-i64::try_from(rows).unwrap_or(i64::MAX));
             }
             if let Some(ns) = cost.learn(common.clock.now_ns() - began, rows) {
-                inbox.set_row_cost_ns(ns.max(channel.outbound.row_cost_ns()));
+                inbox.set_costs_ns(channel.outbound.row_cost_ns(), ns);
             }
             inbox.have_read(rows, bytes, batch);
         }

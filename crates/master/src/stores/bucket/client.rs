@@ -1,0 +1,103 @@
+//! A master's requests to the bucket.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use squall_control::registry::{BucketCredentials, BucketSettings};
+use squall_daemon::s3::{self, BucketAccess, Page, Reply, S3, S3Error, Verb};
+use squall_types::{codes, lock};
+
+use crate::api::fault::{Answer, Fault};
+use crate::core::Core;
+use crate::stores::secret_key;
+
+/// The name under which the secret of the access key is encrypted. No stored secret can have it.
+pub(crate) const SEALED_AS: &str = "the bucket's key";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The client of the latest settings, which keeps its connections and its machine's temporary credentials.
+#[derive(Default)]
+pub(crate) struct LastClient(Mutex<Option<(BucketSettings, Client)>>);
+
+/// A client of one bucket. Its errors name the bucket.
+#[derive(Clone)]
+pub(crate) struct Client {
+    url: String,
+    s3: Arc<dyn S3>,
+    bucket: Arc<dyn s3::Bucket>,
+}
+
+/// Returns the error for a bucket that cannot be used.
+pub(super) fn failed(url: &str, cause: impl std::fmt::Display) -> Fault {
+    let next_step = "check the service, and the bucket's key and endpoint with `squall masters bucket`";
+    Fault::new(
+        tonic::Code::Unavailable,
+        codes::BUCKET_FAILED,
+        format!("cannot use the bucket {url}: {cause}"),
+        next_step,
+    )
+}
+
+impl Client {
+    /// Checks the settings, and contacts nothing.
+    pub(crate) fn new(core: &Core, access: &BucketAccess) -> Result<Self, S3Error> {
+        Ok(Self { url: access.url.clone(), s3: core.env.s3.clone(), bucket: core.env.s3.open(access)? })
+    }
+
+    /// Returns the client of the cluster's bucket.
+    pub(super) async fn of(core: &Core, settings: &BucketSettings) -> Answer<Self> {
+        let last = lock(&core.bucket_client.0).clone();
+        if let Some((_, client)) = last.filter(|(known, _)| known == settings) {
+            return Ok(client);
+        }
+
+        let BucketSettings { url, endpoint, region, credentials } = settings.clone();
+        let lost = || failed(&url, "the masters lack its key; run `squall masters bucket set` again");
+        let key = match credentials {
+            BucketCredentials::Key { id, sealed, sealed_with } => {
+                let key =
+                    secret_key::obtain(core, sealed_with).await.map_err(|it| failed(&url, &it.failure().cause))?;
+                Some((id, key.open(SEALED_AS, &sealed).ok_or_else(lost)?))
+            }
+            BucketCredentials::Instance => None,
+            BucketCredentials::Discarded => return Err(lost()),
+        };
+
+        let access = BucketAccess { url, endpoint, region, key };
+        let client = Self::new(core, &access).map_err(|error| failed(&access.url, error))?;
+        *lock(&core.bucket_client.0) = Some((settings.clone(), client.clone()));
+        Ok(client)
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
+    }
+
+    async fn ask<T>(&self, reply: Reply<T>) -> Answer<T> {
+        s3::within(TIMEOUT, reply).await.map_err(|error| failed(&self.url, error))
+    }
+
+    pub(super) async fn sign(&self, verb: Verb, key: String) -> Answer<String> {
+        self.ask(self.bucket.sign(verb, key)).await
+    }
+
+    pub(super) async fn get(&self, key: String, range: Option<Range<u64>>) -> Answer<Option<Bytes>> {
+        let url = self.sign(Verb::Get, key).await?;
+        self.ask(self.s3.get(url, range)).await
+    }
+
+    pub(super) async fn put(&self, key: String, data: Bytes) -> Answer<()> {
+        let url = self.sign(Verb::Put, key).await?;
+        self.ask(self.s3.put(url, data)).await
+    }
+
+    pub(super) async fn list(&self, prefix: String, page: Option<String>) -> Answer<Page> {
+        self.ask(self.bucket.list(prefix, page)).await
+    }
+
+    pub(super) async fn delete(&self, key: String) -> Answer<()> {
+        self.ask(self.bucket.delete(key)).await
+    }
+}
