@@ -16,6 +16,7 @@ mod cache;
 mod clock;
 mod disk;
 mod error;
+mod gaps;
 mod index_memory;
 mod inspect;
 mod key;

@@ -9,6 +9,7 @@ use squall_types::Value;
 
 use crate::cache::{decode, encode};
 use crate::error::Result;
+use crate::gaps::Streak;
 use crate::key::{SortKey, partition_of, write_key};
 use crate::store::{Scope, Store, keyed};
 use crate::tree::expiry::{Kind, written_ms};
@@ -68,6 +69,7 @@ impl<V: StateValue> MapState<V> {
     pub fn insert(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
         let store = self.select(out, key, sort)?;
         self.encode(store, value)?;
+        store.gaps.fill(&store.key);
         store.tree.insert(&store.key, &store.value)
     }
 
@@ -76,6 +78,7 @@ impl<V: StateValue> MapState<V> {
     pub fn insert_new(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
         let store = self.select(out, key, sort)?;
         self.encode(store, value)?;
+        store.gaps.fill(&store.key);
         store.tree.put(&store.key, Some(&store.value), 1)
     }
 
@@ -94,8 +97,6 @@ impl<V: StateValue> MapState<V> {
     }
 
     /// Returns the first `limit` entries of a key in `range`, in ascending order.
-    ///
-    /// A scan steps over recently removed entries, so give it a start if you remove entries from the front.
     pub fn scan(
         &self,
         out: &mut impl Scope,
@@ -111,17 +112,35 @@ impl<V: StateValue> MapState<V> {
         let store = self.select(out, key, first)?;
         let (table, partition) = (&store.tables[self.table], &store.key[..store.key.len() - first.len()]);
         store.tree.prepare_scan(partition)?;
+
         let mut entries = Vec::new();
-        store.tree.scan(&store.key, Some(partition), &mut |key, value| {
-            let is_before_end = |sort: &&[u8]| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), *sort);
-            let Some(sort) = key.strip_prefix(partition).filter(is_before_end) else { return Ok(false) };
-            let is_wanted = |value: &&[u8]| written_ms(value) > table.horizon_ms && start != Bound::Excluded(sort);
-            if let Some(value) = value.filter(|value| limit > 0 && is_wanted(value)) {
-                entries.push((sort.into(), decode(&table.name, value)?));
+        let mut streak = Streak::default();
+        let mut after_gap: Option<Vec<u8>> = None;
+        loop {
+            let mut is_at_gap = false;
+            store.tree.scan(after_gap.as_ref().unwrap_or(&store.key), Some(partition), &mut |key, value| {
+                let is_before_end = |sort: &&[u8]| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), *sort);
+                let Some(sort) = key.strip_prefix(partition).filter(is_before_end) else { return Ok(false) };
+
+                // An expired entry never returns, so it counts as removed.
+                let Some(value) = value.filter(|value| written_ms(value) > table.horizon_ms) else {
+                    is_at_gap = store.gaps.step(&mut streak, key);
+                    return Ok(!is_at_gap);
+                };
+
+                store.gaps.finish(&mut streak);
+                if limit > 0 && start != Bound::Excluded(sort) {
+                    entries.push((sort.into(), decode(&table.name, value)?));
+                }
+                Ok(entries.len() < limit)
+            })?;
+
+            if !is_at_gap {
+                store.gaps.finish(&mut streak);
+                return Ok(entries);
             }
-            Ok(entries.len() < limit)
-        })?;
-        Ok(entries)
+            after_gap = Some(streak.end().to_vec());
+        }
     }
 
     /// Returns a key's first entry.

@@ -12,6 +12,7 @@ use crate::bulk::Inserts;
 use crate::cache::AnyCache;
 use crate::clock::TtlClock;
 use crate::error::{Result, StoredError};
+use crate::gaps::Gaps;
 use crate::key::{Key, group_of, read_slice, write_key, write_slice};
 use crate::pool::Pool;
 use crate::run::Run;
@@ -82,6 +83,7 @@ pub struct Store {
     pub(crate) value: Vec<u8>,
     pub(crate) usage: Usage,
     pub(crate) inserts: Inserts,
+    pub(crate) gaps: Gaps,
     /// Whether the current batch of rows prefetches from files.
     prefetches_files: bool,
     /// Set once timers could not be read. Some may then have been missed, so the store can no longer be saved.
@@ -91,10 +93,10 @@ pub struct Store {
 impl Store {
     /// Creates an empty store. `seed` seeds the hashers of its caches.
     pub fn new(pool: Arc<Pool>, seed: u64) -> Self {
-        let (tables, queues, key, value, usage, inserts, prefetches_files) = Default::default();
+        let (tables, queues, key, value, usage, inserts, gaps, prefetches_files) = Default::default();
         let tree = Tree::new(pool, seed);
         let clock = TtlClock::default();
-        Self { tree, tables, queues, seed, clock, key, value, usage, inserts, prefetches_files, failure: None }
+        Self { tree, tables, queues, seed, clock, key, value, usage, inserts, gaps, prefetches_files, failure: None }
     }
 
     /// Returns `true` if a table has been opened.
@@ -230,6 +232,7 @@ impl Store {
         if !runs.is_empty() {
             self.expect_uncached_keys();
         }
+        self.gaps = Gaps::default();
         self.tree.adopt(runs);
         for (table, restored) in horizons {
             let horizon = self.tree.horizons.entry(table).or_default();
@@ -303,6 +306,7 @@ impl Store {
 
     /// Replaces the entries of a key group with the result of [`export`](Self::export).
     pub(crate) fn import(&mut self, group: u16, mut bytes: &[u8]) -> Result {
+        self.gaps = Gaps::default();
         self.flush_inserts()?;
         self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).try_for_each(|cache| cache.clear(group))?;
         if !bytes.is_empty() {
