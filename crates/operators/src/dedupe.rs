@@ -1,5 +1,6 @@
 //! The `dedupe` bolt, which drops rows whose key was seen recently.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,7 +99,7 @@ impl Plan {
 struct DedupeBolt {
     plan: Arc<Plan>,
     /// For each key, the times of the passed rows that a later row can still duplicate, in ascending order.
-    keyed: Keyed<Vec<i64>>,
+    keyed: Keyed<VecDeque<i64>>,
     /// The times at which a row duplicates one that idleness has expired.
     history: History<()>,
     /// Set in event time.
@@ -114,7 +115,7 @@ impl Builtin for DedupeBolt {
 
     fn declare((plan, on_error): &Self::Spec, streams: &mut Declarer) {
         streams.stream("default", &plan.fields).rejected(*on_error);
-        Keyed::<Vec<i64>>::declare::<Vec<i64>>(
+        Keyed::<VecDeque<i64>>::declare::<VecDeque<i64>>(
             streams,
             plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event),
         );
@@ -170,7 +171,7 @@ impl Builtin for DedupeBolt {
                 return Ok(());
             }
         }
-        let passed = self.keyed.values().get_or_insert_with(out, &self.key, Vec::new)?;
+        let passed = self.keyed.values().get_or_insert_with(out, &self.key, VecDeque::new)?;
         let next = passed.partition_point(|at| *at <= (time - self.plan.within).micros());
         let expires = (time + self.plan.within).micros();
         if passed.get(next).is_some_and(|at| *at < expires) {
@@ -187,7 +188,7 @@ impl Builtin for DedupeBolt {
         let (key, _) = self.keyed.fired(timer)?;
         let Some(passed) = self.keyed.values().get_mut(out, key)? else { return Ok(()) };
         // An update may have changed `within` since the timer was set, so each timer removes exactly one time.
-        let expired = passed.drain(..passed.len().min(1)).next();
+        let expired = passed.pop_front();
         if passed.is_empty() {
             self.keyed.values().remove(out, key)?;
         }
