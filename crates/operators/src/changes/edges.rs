@@ -38,7 +38,9 @@ impl Exact {
     }
 }
 
-fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
+/// Compares two rows by their sort keys.
+#[inline]
+pub(super) fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
     let by_key = |((a, b), order): ((&Value, &Value), &SortOrder)| match a.is_null().cmp(&b.is_null()) {
         Ordering::Equal if order.descending => b.cmp(a),
         Ordering::Equal => a.cmp(b),
@@ -51,7 +53,7 @@ fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
 /// Returns the positions of the rows in the frame of the row at `current`.
 pub(super) fn frame(
     over: &OverWindow,
-    rows: &[&[Value]],
+    rows: &[impl AsRef<[Value]>],
     current: usize,
     frame: Frame,
     unit: RangeUnit,
@@ -64,10 +66,12 @@ pub(super) fn frame(
             Edge::Rows(distance) => {
                 (current as i64 + distance + i64::from(is_end)).clamp(0, rows.len() as i64) as usize
             }
-            Edge::Range(0) => rows.partition_point(|row| is_before(compare(&over.order, row, rows[current]))),
+            Edge::Range(0) => {
+                rows.partition_point(|row| is_before(compare(&over.order, row.as_ref(), rows[current].as_ref())))
+            }
             Edge::Range(distance) => {
-                let compare = comparison_with_bound(over, &rows[current][0], distance, unit);
-                rows.partition_point(|row| is_before(compare(row)))
+                let compare = comparison_with_bound(over, &rows[current].as_ref()[0], distance, unit);
+                rows.partition_point(|row| is_before(compare(row.as_ref())))
             }
         }
     };

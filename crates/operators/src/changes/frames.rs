@@ -1,9 +1,10 @@
 //! Computes the calls with `OVER` for the sorted rows of one partition.
 
 use serde::{Deserialize, Serialize};
-use squall::Value;
+use squall::{Collector, Value};
 use squall_sql::physical::{Accumulator, Edge, Frame, Limit, OverCall, OverWindow, Ranking, Relative};
 
+use super::Output;
 use super::edges::frame;
 use super::moving::{Arguments, Moving, Rounding};
 use crate::transform::Checked;
@@ -32,6 +33,11 @@ impl Past {
                 aggregate.discard_excess(running);
             }
         }
+    }
+
+    /// Returns the number of arguments that lists and sets hold for the forgotten rows.
+    pub fn arguments(&self) -> usize {
+        self.running.iter().flatten().map(|running| running.list_len() + running.distinct_len().unwrap_or(0)).sum()
     }
 }
 
@@ -79,65 +85,108 @@ fn bucket(position: usize, rows: usize, buckets: usize) -> usize {
     1 + if position < larger * (size + 1) { position / (size + 1) } else { (position - larger) / size }
 }
 
-/// Returns the position and the results of each row from `first` on that is within the limit. The earlier rows have been
-/// counted in `past`, and the others are counted now. `is_final` is set if later rows do not update the results.
-pub(super) fn evaluate(
-    over: &OverWindow,
-    rows: &[&[Value]],
-    first: usize,
-    past: &mut Past,
-    is_final: bool,
-) -> Vec<(usize, Checked<Vec<Value>>)> {
-    let rounding = match (over.has_exact_frames, is_final) {
-        (false, _) => Rounding::Sequential,
-        (true, false) => Rounding::Stable,
-        (true, true) => Rounding::Any,
-    };
+/// One pass over the sorted rows of a partition. It can continue after more rows have been appended.
+pub(super) struct Pass {
+    /// The rows before the first. Its ranks also count the rows that the pass has evaluated.
+    past: Past,
+    rounding: Rounding,
+    /// The state of each call that is an aggregate.
+    aggregates: Vec<Option<Moving>>,
+}
 
-    let running = &past.running;
-    let mut states: Vec<Option<Moving<'_>>> = over.calls.iter().map(|_| None).collect();
-    let mut results = Vec::new();
-    for current in first..rows.len() {
-        past.ranks.advance(current > first && are_peers(over, rows[current - 1], rows[current]));
-        if !past.ranks.pass(over.limit) {
-            continue;
-        }
-        let result = |index: usize| {
-            let call = &over.calls[index];
-            let rows_of = |it| frame(over, rows, current, it, over.units[index]);
-            let range = call.frame().map_or(0..0, rows_of);
-            let value = |row: Option<&&[Value]>, column: &usize| row.map(|row| row[*column].clone());
-            Ok(match call {
-                OverCall::Rank(ranking) => Value::Int(past.ranks.get(*ranking)),
-                OverCall::Relative(Relative::Bucket(buckets)) => {
-                    Value::Int(bucket(current, rows.len(), *buckets) as i64)
-                }
-                OverCall::Relative(Relative::Rank) => {
-                    Value::Float((past.ranks.rank - 1) as f64 / (rows.len() - 1).max(1) as f64)
-                }
-                OverCall::Relative(Relative::Cumulative) => {
-                    let through_peers = Frame { start: Edge::Unbounded, end: Edge::Range(0) };
-                    Value::Float(rows_of(through_peers).end as f64 / rows.len() as f64)
-                }
-                OverCall::Shift(_, column, default) => {
-                    value(rows[range].first(), column).unwrap_or_else(|| rows[current][*default].clone())
-                }
-                OverCall::First(frame, column) => {
-                    let forgotten = past.first.as_deref().filter(|_| frame.start == Edge::Unbounded);
-                    value(forgotten.as_ref().or(rows[range].first()), column).unwrap_or_default()
-                }
-                OverCall::Last(_, column) => value(rows[range].last(), column).unwrap_or_default(),
-                OverCall::Aggregate(aggregate, frame, column) => {
-                    let arguments = Arguments { rows, column: *column };
-                    let forgotten = running.get(index).and_then(Option::as_ref);
-                    let start = || Moving::new(aggregate, *frame, arguments, forgotten, rounding);
-                    states[index].get_or_insert_with(start).result(range).map_err(|error| error.to_string())?
-                }
-            })
+impl Pass {
+    /// Starts a pass. `is_final` is set if later rows do not update the results.
+    pub fn new(over: &OverWindow, past: Past, is_final: bool) -> Self {
+        let rounding = match (over.has_exact_frames, is_final) {
+            (false, _) => Rounding::Sequential,
+            (true, false) => Rounding::Stable,
+            (true, true) => Rounding::Any,
         };
-        results.push((current, (0..over.calls.len()).map(result).collect()));
+
+        Self { past, rounding, aggregates: over.calls.iter().map(|_| None).collect() }
     }
-    results
+
+    /// Returns the ranks of the last row that has been evaluated.
+    pub fn ranks(&self) -> Ranks {
+        self.past.ranks
+    }
+
+    /// Returns the position and the results of each row from `first` on that is within the limit. The earlier rows have
+    /// been counted already, and none is a peer of a later one.
+    pub fn evaluate(
+        &mut self,
+        over: &OverWindow,
+        rows: &[impl AsRef<[Value]>],
+        first: usize,
+    ) -> Vec<(usize, Checked<Vec<Value>>)> {
+        let mut results = Vec::new();
+
+        for current in first..rows.len() {
+            let is_peer = current > first && are_peers(over, rows[current - 1].as_ref(), rows[current].as_ref());
+            self.past.ranks.advance(is_peer);
+            if self.past.ranks.pass(over.limit) {
+                let row = (0..over.calls.len()).map(|call| self.result(over, call, rows, current)).collect();
+                results.push((current, row));
+            }
+        }
+        results
+    }
+
+    /// Returns the result of the call at `index` for the row at `current`.
+    fn result<R: AsRef<[Value]>>(
+        &mut self,
+        over: &OverWindow,
+        index: usize,
+        rows: &[R],
+        current: usize,
+    ) -> Checked<Value> {
+        let call = &over.calls[index];
+        let past = &self.past;
+        let rows_of = |it| frame(over, rows, current, it, over.units[index]);
+        let range = call.frame().map_or(0..0, rows_of);
+        let value = |row: Option<&R>, column: &usize| row.map(|row| row.as_ref()[*column].clone());
+
+        Ok(match call {
+            OverCall::Rank(ranking) => Value::Int(past.ranks.get(*ranking)),
+            OverCall::Relative(Relative::Bucket(buckets)) => Value::Int(bucket(current, rows.len(), *buckets) as i64),
+            OverCall::Relative(Relative::Rank) => {
+                Value::Float((past.ranks.rank - 1) as f64 / (rows.len() - 1).max(1) as f64)
+            }
+            OverCall::Relative(Relative::Cumulative) => {
+                let through_peers = Frame { start: Edge::Unbounded, end: Edge::Range(0) };
+                Value::Float(rows_of(through_peers).end as f64 / rows.len() as f64)
+            }
+            OverCall::Shift(_, column, default) => {
+                value(rows[range].first(), column).unwrap_or_else(|| rows[current].as_ref()[*default].clone())
+            }
+            OverCall::First(frame, column) => match &past.first {
+                Some(forgotten) if frame.start == Edge::Unbounded => forgotten[*column].clone(),
+                _ => value(rows[range].first(), column).unwrap_or_default(),
+            },
+            OverCall::Last(_, column) => value(rows[range].last(), column).unwrap_or_default(),
+            OverCall::Aggregate(aggregate, frame, column) => {
+                let forgotten = past.running.get(index).and_then(Option::as_ref);
+                let arguments = Arguments { rows, column: *column, past: forgotten };
+                let moving =
+                    self.aggregates[index].get_or_insert_with(|| Moving::new(*aggregate, *frame, self.rounding));
+                moving.result(&arguments, range).map_err(|error| error.to_string())?
+            }
+        })
+    }
+}
+
+/// Emits a row with the results of its calls, or records that one has failed.
+pub(super) fn emit_results(
+    output: &mut Output,
+    row: &[Value],
+    results: &Checked<Vec<Value>>,
+    weight: i64,
+    out: &mut Collector<'_>,
+) {
+    match results {
+        Ok(results) => output.emit(&[row, results].concat(), weight, out),
+        Err(reason) => output.fail(row, weight, reason.clone()),
+    }
 }
 
 #[cfg(test)]
@@ -156,10 +205,9 @@ mod tests {
         let Operator::Over(over) = &query.lowered().nodes[1].operator else { panic!("not an OVER") };
 
         let rows: Vec<_> = values.iter().map(|value| vec![Value::Float(*value); 2]).collect();
-        let rows: Vec<_> = rows.iter().map(Vec::as_slice).collect();
         [false, true].map(|has_exact_frames| {
             let over = OverWindow { has_exact_frames, ..over.clone() };
-            evaluate(&over, &rows, 0, &mut Past::default(), false).pop().unwrap().1.unwrap().remove(0)
+            Pass::new(&over, Past::default(), false).evaluate(&over, &rows, 0).pop().unwrap().1.unwrap().remove(0)
         })
     }
 

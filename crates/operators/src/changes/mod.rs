@@ -9,6 +9,7 @@ mod delivery;
 mod drain;
 mod edges;
 mod frames;
+mod in_order;
 mod marks;
 mod moving;
 mod multiset;

@@ -22,29 +22,31 @@ pub(super) enum Rounding {
     Any,
 }
 
-/// One column of a partition's sorted rows.
-#[derive(Clone, Copy)]
-pub(super) struct Arguments<'a> {
-    pub rows: &'a [&'a [Value]],
+/// The input of one call.
+pub(super) struct Arguments<'a, R> {
+    /// A partition's sorted rows.
+    pub rows: &'a [R],
     pub column: usize,
+    /// The state of the rows before those, if the frame has no start.
+    pub past: Option<&'a Accumulator>,
 }
 
-impl<'a> Arguments<'a> {
-    fn get(self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &'a Value> {
-        self.rows[range].iter().map(move |row| &row[self.column])
+impl<R: AsRef<[Value]>> Arguments<'_, R> {
+    fn get(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &Value> {
+        self.rows[range].iter().map(|row| &row.as_ref()[self.column])
     }
 }
 
 /// A state from which any argument can be removed.
-enum Removable<'a> {
+enum Removable {
     Total(Total),
-    Percentile(Percentile<'a>),
-    Mode(Mode<'a>),
+    Percentile(Percentile),
+    Mode(Mode),
     /// The copies of each argument, and the state for one copy of each.
     Distinct(BTreeMap<Value, i64>, Box<Self>),
 }
 
-impl<'a> Removable<'a> {
+impl Removable {
     fn new(aggregate: &Aggregate) -> Option<Self> {
         let state = if aggregate.is_invertible() {
             Self::Total(Total::new(aggregate))
@@ -60,12 +62,12 @@ impl<'a> Removable<'a> {
     }
 
     /// Adds an argument if `sign` is 1, and removes it if that is -1.
-    fn add(&mut self, aggregate: &'a Aggregate, argument: &Value, sign: i64) {
+    fn add(&mut self, aggregate: &Aggregate, argument: &Value, sign: i64) {
         match self {
             _ if argument.is_null() => {}
             Self::Total(total) => total.add(argument, sign),
-            Self::Percentile(arguments) => arguments.add(&Sorted(aggregate, argument.clone()), sign),
-            Self::Mode(arguments) => arguments.add(&Sorted(aggregate, argument.clone()), sign),
+            Self::Percentile(arguments) => arguments.add(&Sorted(*aggregate, argument.clone()), sign),
+            Self::Mode(arguments) => arguments.add(&Sorted(*aggregate, argument.clone()), sign),
             Self::Distinct(copies, state) => {
                 let after = add_copies(copies, argument, sign);
                 if after == 0 || after == sign {
@@ -86,10 +88,10 @@ impl<'a> Removable<'a> {
 }
 
 /// The state of the rows in a frame.
-enum State<'a> {
+enum State {
     /// Rows can only be added.
     Growing(Accumulator),
-    Removable(Removable<'a>),
+    Removable(Removable),
     /// A queue of two stacks, for an aggregate that can merge but not subtract.
     Stacks {
         /// The state of each suffix of the older rows, longest last.
@@ -99,30 +101,21 @@ enum State<'a> {
 }
 
 /// One call's aggregate over a frame that moves through a partition.
-pub(super) struct Moving<'a> {
-    aggregate: &'a Aggregate,
-    arguments: Arguments<'a>,
-    /// The state of the forgotten rows, if the frame has no start.
-    past: Option<&'a Accumulator>,
+pub(super) struct Moving {
+    aggregate: Aggregate,
     is_sliding: bool,
     rounding: Rounding,
     /// The previous frame, with its state and its result.
-    previous: Option<(Range<usize>, State<'a>, Computed)>,
+    previous: Option<(Range<usize>, State, Computed)>,
 }
 
-impl<'a> Moving<'a> {
-    pub fn new(
-        aggregate: &'a Aggregate,
-        frame: Frame,
-        arguments: Arguments<'a>,
-        past: Option<&'a Accumulator>,
-        rounding: Rounding,
-    ) -> Self {
-        Self { aggregate, arguments, past, is_sliding: frame.start != Edge::Unbounded, rounding, previous: None }
+impl Moving {
+    pub fn new(aggregate: Aggregate, frame: Frame, rounding: Rounding) -> Self {
+        Self { aggregate, is_sliding: frame.start != Edge::Unbounded, rounding, previous: None }
     }
 
-    /// Returns the aggregate over the rows in `range`.
-    pub fn result(&mut self, range: Range<usize>) -> Computed {
+    /// Returns the aggregate over the rows in `range`. The arguments must begin with those of the previous call.
+    pub fn result(&mut self, arguments: &Arguments<'_, impl AsRef<[Value]>>, range: Range<usize>) -> Computed {
         if let Some((seen, _, result)) = &self.previous
             && *seen == range
         {
@@ -131,9 +124,9 @@ impl<'a> Moving<'a> {
 
         let (seen, mut state) = match self.previous.take() {
             Some((seen, state, _)) if self.can_move(&state, &seen, &range) => (seen, state),
-            _ => (range.start..range.start, self.start(&range)),
+            _ => (range.start..range.start, self.start(arguments.past, &range)),
         };
-        let result = self.advance(&mut state, &seen, &range);
+        let result = self.advance(&mut state, arguments, &seen, &range);
 
         self.previous = Some((range, state, result.clone()));
         result
@@ -143,15 +136,15 @@ impl<'a> Moving<'a> {
         self.is_sliding && range.len() <= Frame::MAX_SHORT_ROWS
     }
 
-    fn can_move(&self, state: &State<'_>, from: &Range<usize>, to: &Range<usize>) -> bool {
+    fn can_move(&self, state: &State, from: &Range<usize>, to: &Range<usize>) -> bool {
         let last_start = if let State::Growing(_) = state { from.start } else { from.end };
         (from.start..=last_start).contains(&to.start) && from.end <= to.end && self.is_short(from) == self.is_short(to)
     }
 
     /// Returns the state that suits a frame, without the frame's stored rows.
-    fn start(&self, range: &Range<usize>) -> State<'a> {
-        let aggregate = self.aggregate;
-        let growing = || State::Growing(self.past.cloned().unwrap_or_else(|| aggregate.start()));
+    fn start(&self, past: Option<&Accumulator>, range: &Range<usize>) -> State {
+        let aggregate = &self.aggregate;
+        let growing = || State::Growing(past.cloned().unwrap_or_else(|| aggregate.start()));
 
         let has_cheap_result = !aggregate.is_collection() || aggregate.counts_distinct();
         let may_reorder = match self.rounding {
@@ -165,7 +158,9 @@ impl<'a> Moving<'a> {
 
         match Removable::new(aggregate) {
             Some(mut state) => {
-                self.past.iter().flat_map(|past| past.arguments()).for_each(|it| state.add(aggregate, &it, 1));
+                for argument in past.map(Accumulator::arguments).unwrap_or_default() {
+                    state.add(aggregate, &argument, 1);
+                }
                 State::Removable(state)
             }
             None if aggregate.is_collection() => growing(),
@@ -174,8 +169,14 @@ impl<'a> Moving<'a> {
     }
 
     /// Moves a state from one frame to the next, and returns its result.
-    fn advance(&self, state: &mut State<'a>, from: &Range<usize>, to: &Range<usize>) -> Computed {
-        let Self { aggregate, arguments, .. } = *self;
+    fn advance(
+        &self,
+        state: &mut State,
+        arguments: &Arguments<'_, impl AsRef<[Value]>>,
+        from: &Range<usize>,
+        to: &Range<usize>,
+    ) -> Computed {
+        let aggregate = &self.aggregate;
         let entering = arguments.get(from.end..to.end);
         let leaving = from.start..to.start;
 
@@ -194,7 +195,7 @@ impl<'a> Moving<'a> {
                     older.truncate(kept);
                     entering.for_each(|argument| newer.update(argument));
                 } else {
-                    *older = self.suffixes(to.clone())?;
+                    *older = self.suffixes(arguments, to.clone())?;
                     *newer = aggregate.start();
                 }
 
@@ -206,10 +207,14 @@ impl<'a> Moving<'a> {
     }
 
     /// Returns the state of each suffix of some rows, longest last.
-    fn suffixes(&self, range: Range<usize>) -> Computed<Vec<Accumulator>> {
+    fn suffixes(
+        &self,
+        arguments: &Arguments<'_, impl AsRef<[Value]>>,
+        range: Range<usize>,
+    ) -> Computed<Vec<Accumulator>> {
         let mut suffixes = Vec::with_capacity(range.len());
 
-        for argument in self.arguments.get(range).rev() {
+        for argument in arguments.get(range).rev() {
             // The earlier row comes first, because `first_value` and `last_value` depend on the order.
             let mut suffix = self.aggregate.start();
             suffix.update(argument);

@@ -8,27 +8,27 @@ use squall_sql::physical::Aggregate;
 
 /// An argument that sorts in the order of its aggregate.
 #[derive(Clone)]
-pub(super) struct Sorted<'a>(pub &'a Aggregate, pub Value);
+pub(super) struct Sorted(pub Aggregate, pub Value);
 
-impl Ord for Sorted<'_> {
+impl Ord for Sorted {
     fn cmp(&self, other: &Self) -> Ordering {
         self.0.compare_arguments(&self.1, &other.1)
     }
 }
 
-impl PartialOrd for Sorted<'_> {
+impl PartialOrd for Sorted {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Sorted<'_> {
+impl PartialEq for Sorted {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Sorted<'_> {}
+impl Eq for Sorted {}
 
 /// Changes the copies of an item, and removes it if none remain. Returns their new number.
 pub(super) fn add_copies<T: Ord + Clone>(items: &mut BTreeMap<T, i64>, item: &T, change: i64) -> i64 {
@@ -41,15 +41,15 @@ pub(super) fn add_copies<T: Ord + Clone>(items: &mut BTreeMap<T, i64>, item: &T,
 
 /// The copies of each argument, split after the position of a percentile.
 #[derive(Default)]
-pub(super) struct Percentile<'a> {
-    lower: BTreeMap<Sorted<'a>, i64>,
-    upper: BTreeMap<Sorted<'a>, i64>,
+pub(super) struct Percentile {
+    lower: BTreeMap<Sorted, i64>,
+    upper: BTreeMap<Sorted, i64>,
     lower_count: i64,
     count: i64,
 }
 
-impl<'a> Percentile<'a> {
-    pub fn add(&mut self, argument: &Sorted<'a>, copies: i64) {
+impl Percentile {
+    pub fn add(&mut self, argument: &Sorted, copies: i64) {
         self.count += copies;
 
         if self.lower.last_key_value().is_some_and(|(last, _)| argument <= last) {
@@ -83,13 +83,13 @@ impl<'a> Percentile<'a> {
 
 /// The copies of each argument, and the arguments by frequency.
 #[derive(Default)]
-pub(super) struct Mode<'a> {
-    copies: BTreeMap<Sorted<'a>, i64>,
-    ranking: BTreeSet<(Reverse<i64>, Sorted<'a>)>,
+pub(super) struct Mode {
+    copies: BTreeMap<Sorted, i64>,
+    ranking: BTreeSet<(Reverse<i64>, Sorted)>,
 }
 
-impl<'a> Mode<'a> {
-    pub fn add(&mut self, argument: &Sorted<'a>, copies: i64) {
+impl Mode {
+    pub fn add(&mut self, argument: &Sorted, copies: i64) {
         let after = add_copies(&mut self.copies, argument, copies);
 
         self.ranking.remove(&(Reverse(after - copies), argument.clone()));

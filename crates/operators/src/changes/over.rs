@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use squall::{
     BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
     ValueState,
 };
 use squall_component::api::{BoltContextExt as _, FlushSpacing};
-use squall_sql::physical::{Edge, Emit, OverCall, OverMode, OverWindow};
+use squall_sql::physical::{Emit, OverMode, OverWindow};
 
 use super::Output;
 use super::batch::{Batch, Changes, split_weight};
-use super::frames::{Past, evaluate};
+use super::frames::{Pass, emit_results};
+use super::in_order::{InOrder, Progress, time_of};
 use super::marks::{Marks, Start};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
@@ -20,18 +20,10 @@ use crate::builtin::Builtin;
 use crate::closed::ClosedPartitions;
 use crate::expiry::Deadlines;
 use crate::setup::Planned;
-use crate::transform::{Checked, event_time, timestamp};
+use crate::transform::{event_time, timestamp};
 
 /// After an update that has read more rows of one partition than this, changes wait for the next barrier.
 const MAX_CHEAP_ROWS: usize = 1_024;
-
-/// The progress of a partition whose rows are processed in the order of time.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Progress {
-    /// The time of the last processed row. Stored rows up to it only serve the frames of later ones.
-    last: Option<i64>,
-    past: Past,
-}
 
 #[derive(Clone, Copy)]
 struct State {
@@ -57,24 +49,11 @@ pub(crate) struct OverBolt {
     renews: bool,
     batch: Batch,
     marks: Marks,
+    in_order: InOrder,
     /// The most rows of one partition that the last batch has read again. The next batch may grow to that size, so
     /// that its rows share the cost.
     reread: usize,
     has_barriers: bool,
-}
-
-/// Returns a row's time, which is its first sort key.
-fn time_of(row: &[Value]) -> i64 {
-    row[0].as_timestamp().map_or(i64::MIN, Timestamp::micros)
-}
-
-/// Returns the number of rows, and the length of time, that frames reach back from the current row.
-fn reach(over: &OverWindow) -> (usize, i64) {
-    let edges = || over.calls.iter().filter_map(OverCall::frame).flat_map(|frame| [frame.start, frame.end]);
-    let rows =
-        edges().filter_map(|edge| if let Edge::Rows(rows) = edge { usize::try_from(-rows).ok() } else { None }).max();
-    let time = edges().filter_map(|edge| if let Edge::Range(distance) = edge { Some(-distance) } else { None }).max();
-    (rows.unwrap_or(0), time.unwrap_or(0))
 }
 
 impl OverBolt {
@@ -82,29 +61,25 @@ impl OverBolt {
         self.output.node().input.is_retract()
     }
 
-    fn emit(&mut self, row: &[Value], results: &Checked<Vec<Value>>, weight: i64, out: &mut Collector<'_>) {
-        match results {
-            Ok(results) => self.output.emit(&[row, results].concat(), weight, out),
-            Err(reason) => self.output.fail(row, weight, reason.clone()),
-        }
-    }
-
     /// Emits the difference between the results for two versions of a partition, which begin at `start`.
     fn emit_difference(&mut self, versions: [&Entries; 2], start: &Start, out: &mut Collector<'_>) {
         let is_final = self.over.mode != OverMode::Updating || self.output.node().emit == Emit::AtEnd;
         let [before, after] = versions.map(|entries| {
             let (sorts, rows) = rows(&self.over, entries);
-            let results = evaluate(&self.over, &rows, start.context, &mut start.past.clone(), is_final);
+            let results =
+                Pass::new(&self.over, start.past.clone(), is_final).evaluate(&self.over, &rows, start.context);
             Vec::from_iter(results.into_iter().map(|(row, results)| ((sorts[row], results), rows[row])))
         });
         let (mut after, mut added) = (after.into_iter().peekable(), Vec::new());
         for (old, row) in before {
             added.extend(std::iter::from_fn(|| after.next_if(|(new, _)| *new < old)));
             if after.next_if(|(new, _)| *new == old).is_none() {
-                self.emit(row, &old.1, -1, out);
+                emit_results(&mut self.output, row, &old.1, -1, out);
             }
         }
-        added.into_iter().chain(after).for_each(|((_, results), row)| self.emit(row, &results, 1, out));
+        for ((_, results), row) in added.into_iter().chain(after) {
+            emit_results(&mut self.output, row, &results, 1, out);
+        }
     }
 
     fn process(&mut self, out: &mut Collector<'_>) -> Result {
@@ -207,60 +182,10 @@ impl OverBolt {
         partitions.append(&self.over, key, &before, changes, out).map(drop)
     }
 
-    /// Emits the rows of a partition that are before `until`, and forgets those that no later frame can reach.
+    /// Emits the rows of a partition that are before `until`, and sets the timer for its next ones.
     fn advance(&mut self, key: &[Value], until: i64, out: &mut Collector<'_>) -> Result {
-        let State { partitions, progress, timers } = self.state;
-        let over = Arc::clone(&self.over);
-
-        let end = sort_key(&over, &[timestamp(until)]);
-        let unlimited = OverWindow { limit: None, ..(*over).clone() };
-        let entries = partitions.load(&unlimited, key, ..&end, out)?;
-        let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
-        let (_, all) = rows(&unlimited, &entries);
-        let first = all.partition_point(|row| Some(time_of(row)) <= last);
-        for (row, results) in evaluate(&over, &all, first, &mut past, true) {
-            self.emit(all[row], &results, 1, out);
-        }
-        let (last, (kept_rows, kept_time)) = (all.last().map(|row| time_of(row)).max(last), reach(&over));
-        // After a pause, rows from the watermark's floor on can still come, but none before the last one.
-        let next =
-            if over.by_arrival { i64::MIN } else { out.watermark_floor().map_or(until, |it| it.micros().min(until)) };
-        let (next, mut remaining) = (next.max(last.map_or(i64::MIN, |last| last + 1)), all.len());
-        let is_unreachable = |row: &&[Value]| time_of(row) < next.saturating_sub(kept_time);
-        // `last_value` over a frame without a start can read the newest row before a range.
-        let reads_back =
-            |call: &OverCall<usize>| matches!(call, OverCall::Last(frame, _) if frame.start == Edge::Unbounded);
-        let kept_rows = kept_rows
-            .max(all.len() - all.partition_point(is_unreachable) + usize::from(over.calls.iter().any(reads_back)));
-        let mut forgotten = 0;
-        for (sort, Entry { row, copies }) in &entries {
-            if remaining < kept_rows + *copies as usize {
-                break;
-            }
-            forgotten += 1;
-            (0..*copies).for_each(|_| past.forget(&over, row));
-            partitions.0.remove(out, key, sort)?;
-            remaining -= *copies as usize;
-        }
-        if self.renews {
-            for (sort, entry) in entries.iter().skip(forgotten) {
-                partitions.0.insert(out, key, sort, &entry.copies)?;
-            }
-        }
-
-        let is_ranged = |call: &OverCall<usize>| call.frame().is_some_and(|it| matches!(it.start, Edge::Range(_)));
-        let only_ranges = over.limit.is_none() && over.calls.iter().all(is_ranged) && !over.by_arrival;
-        if only_ranges && remaining == 0 && kept_time > 0 {
-            progress.remove(out, key)?;
-        } else {
-            progress.insert(out, key, Progress { last, past })?;
-        }
-        let waiting = partitions.0.scan(out, key, end.., 1)?.pop();
-        let waiting = waiting.and_then(|(sort, _)| sort.reader().ordered(false)?.as_timestamp()).map(Timestamp::micros);
-        let expiry =
-            last.filter(|_| only_ranges && remaining > 0).map(|last| last + kept_time).filter(|at| *at >= until);
-        if let Some(at) = waiting.or(expiry) {
-            timers.set(out, key, Timestamp::from_micros(at + 1))?;
+        if let Some(at) = self.in_order.advance(key, until, &mut self.output, out)? {
+            self.state.timers.set(out, key, Timestamp::from_micros(at + 1))?;
         }
         Ok(())
     }
@@ -371,6 +296,7 @@ impl Builtin for OverBolt {
             renews: ttl.is_some(),
             batch: Batch::default(),
             marks: Marks::default(),
+            in_order: InOrder::new(over, state.partitions, state.progress, ttl.is_some()),
             reread: 0,
             has_barriers: super::has_barriers(context),
             output: Output::open(setup, context)?,

@@ -7,7 +7,7 @@ use squall::{Checkpoints, Value};
 use squall_operators::CHANGES;
 use squall_sql::Revision;
 
-use crate::common::{Pipeline, event, plan, result, rows};
+use crate::common::{Pipeline, event, plan, result, rows, second};
 use crate::oracle::Random;
 
 /// Each row of this input replaces the previous one with its `id`.
@@ -68,6 +68,44 @@ fn a_resumed_over_gives_exactly_the_results_of_one_pass() {
 
             assert!(whole.len() > 150 && resumed == whole, "{sql} in {revision:?}");
         }
+    }
+}
+
+#[test]
+fn a_long_frame_in_event_time_has_the_same_results_whenever_watermarks_come() {
+    // The partition has peers and duplicates, and a pause after which its frames are empty.
+    let mut random = Random(3);
+    let mut live = Mock::new();
+    let mut input = Vec::new();
+    for step in 0..500 {
+        let at = step / 2 + step / 400 * 1_000;
+        let mut row = event("x", random.below(200), at + random.below(3));
+        row[3] = (random.below(9) > 0).then(|| random.below(999) as f64 / 4.0).into();
+        for row in vec![row; if random.below(6) == 0 { 2 } else { 1 }] {
+            live = live.row(row.clone());
+            input.push(row);
+        }
+        if step % 7 == 0 {
+            live = live.watermark(second(at)).wait(Duration::from_millis(100));
+        }
+    }
+
+    let calls = "sum(x) OVER w, max(n) OVER w, median(x) OVER w, count(DISTINCT n) OVER w, first_value(x) OVER w, \
+                 last_value(x) OVER w, rank() OVER w, lag(n, 3) OVER w";
+    for frame in [
+        "",
+        "ROWS 70 PRECEDING",
+        "ROWS BETWEEN UNBOUNDED PRECEDING AND 70 PRECEDING",
+        "RANGE INTERVAL '35s' PRECEDING",
+        "RANGE BETWEEN INTERVAL '50s' PRECEDING AND INTERVAL '9s' PRECEDING",
+    ] {
+        let sql = format!("SELECT at, {calls} FROM a WINDOW w AS (ORDER BY at {frame})");
+        let [resumed, whole] =
+            [live.clone(), Mock::rows(input.clone())].map(|input| rows(&run(&sql, Revision::LATEST, input), "q"));
+        assert!(whole.len() == input.len() && resumed == whole, "{frame}");
+
+        // With this little memory, the partition is soon too large to keep.
+        assert!(rows(&crate::common::run(&sql, live.clone()), "q") == whole, "{frame}");
     }
 }
 
