@@ -2,8 +2,8 @@
 
 Each has a column `r`, and a result that grows no faster than its input. `{tenth}` is a tenth of the number of rows.
 
-A query whose name begins with `live-` runs in a pipeline that reads its changes while the input arrives. With `each-`,
-the pipeline reads a result after each row. Both kinds can read only `t`.
+With checkpoints, or if its name begins with `live-`, a query runs in a pipeline that reads its changes while the input
+arrives. With `each-`, the pipeline reads a result after each row.
 """
 
 
@@ -28,6 +28,7 @@ def joined(sides: str, condition: str) -> str:
 
 
 SLIDING = "ROWS {tenth} PRECEDING"
+DAY = "RANGE INTERVAL '1 day' PRECEDING"
 NEAR = "a.v BETWEEN b.v AND b.v + 2"
 NESTED = "SELECT median(s) AS r FROM (SELECT k, sum(x) AS s FROM t GROUP BY k, v / 2) GROUP BY k"
 
@@ -66,6 +67,10 @@ QUERIES = {
     "over-remaining": over("min(v)", "ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING"),
     "over-time-running": over_time("sum(x)"),
     "over-time-sliding": over_time("sum(x)", "RANGE INTERVAL '{tenth} seconds' PRECEDING"),
+    "over-time-day": over_time("sum(x)", DAY),
+    "over-time-distinct": over_time("count(DISTINCT v)", DAY),
+    "over-time-median": over_time("median(x)", DAY),
+    "over-time-running-median": over_time("median(x)"),
     "subquery-scalar": "SELECT v AS r FROM t WHERE v > (SELECT avg(v) FROM t)",
     "subquery-correlated": "SELECT v AS r FROM t a WHERE v > (SELECT avg(v) FROM t b WHERE b.k = a.k)",
     "subquery-in": "SELECT v AS r FROM t WHERE k IN (SELECT k FROM t WHERE v % 2 = 0)",
