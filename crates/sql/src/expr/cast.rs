@@ -252,6 +252,8 @@ pub(super) fn int_to_float(value: &Value) -> Eval<Value> {
 
 pub(super) fn exact_to_decimal(value: &Value) -> Eval<Value> {
     match value {
+        // A float holds a decimal with up to 15 digits.
+        Value::Int(number) if number.unsigned_abs() < 10_u64.pow(15) => Ok(Value::Float(*number as f64)),
         Value::Float(number) if Decimal::from_f64(*number).is_none() => Ok(decimal::from_float(*number)),
         _ => param::Exact::read(&(), value).into_value(),
     }

@@ -13,6 +13,9 @@ use super::order::total_order;
 use super::types::Type;
 use crate::SqlError;
 
+/// Up to this length, testing each item of a list is faster than bisection.
+const MAX_SCANNED_ITEMS: usize = 8;
+
 /// A comparison operator, as the set of orderings for which it is true.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Comparison {
@@ -54,13 +57,21 @@ impl Comparison {
 fn order(a: &Value, b: &Value) -> Option<Ordering> {
     match (a, b) {
         (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
+        (Value::Timestamp(a), Value::Timestamp(b)) => Some(a.cmp(b)),
         (Value::Null, _) | (_, Value::Null) => None,
+        // NaN equals itself and sorts last.
+        (Value::Float(x), Value::Float(y)) => x.partial_cmp(y).or_else(|| Some(a.cmp(b))),
         _ => Some(total_order(a, b)),
     }
 }
 
+#[inline]
 fn equal(a: &Value, b: &Value) -> Option<bool> {
-    order(a, b).map(Ordering::is_eq)
+    match (a, b) {
+        // Most texts differ in length, which equality tests first.
+        (Value::Str(a), Value::Str(b)) => Some(a == b),
+        _ => order(a, b).map(Ordering::is_eq),
+    }
 }
 
 /// Converts operands to a common type that can be compared.
@@ -182,7 +193,7 @@ pub(super) fn between(mut operands: Vec<Operand>, span: Span) -> Bound {
     }))
 }
 
-/// Compiles `first IN (rest)`. A constant list is sorted once and searched by bisection.
+/// Compiles `first IN (rest)`. A long constant list is sorted once and searched by bisection.
 pub(super) fn in_list(mut operands: Vec<Operand>, span: Span) -> Bound {
     comparable(&mut operands, "IN", false, span)?;
     let constants: Option<Vec<Value>> = operands[1..].iter().map(|item| item.node.as_constant().cloned()).collect();
@@ -198,10 +209,19 @@ pub(super) fn in_list(mut operands: Vec<Operand>, span: Span) -> Bound {
     Ok(condition(operands, span, move |nodes, row| {
         Ok(match &*nodes[0].get(row)? {
             Value::Null => None,
-            value if items.binary_search_by(|item| total_order(item, value)).is_ok() => Some(true),
+            value if contains(&items, value) => Some(true),
             _ => absent,
         })
     }))
+}
+
+#[inline]
+fn contains(sorted: &[Value], value: &Value) -> bool {
+    if sorted.len() <= MAX_SCANNED_ITEMS {
+        sorted.iter().any(|item| equal(item, value) == Some(true))
+    } else {
+        sorted.binary_search_by(|item| total_order(item, value)).is_ok()
+    }
 }
 
 /// Compiles `(a, b) IN ((1, 2), (3, 4))`, whose columns are `a, 1, 3` and `b, 2, 4`.

@@ -143,7 +143,7 @@ fn replace(text: &str, from: &str, to: &str) -> Eval<CompactString> {
     if from.is_empty() {
         return Ok(text.into());
     }
-    let mut result = CompactString::default();
+    let mut result = CompactString::with_capacity(text.len());
     for (index, part) in split(text, from).enumerate() {
         push(&mut result, if index == 0 { "" } else { to })?;
         push(&mut result, part)?;

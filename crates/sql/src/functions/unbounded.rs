@@ -33,13 +33,15 @@ pub(crate) fn call(name: &str, args: &[Operand], span: Span) -> Option<Operand> 
     let operands = args.iter().map(|arg| arg.clone().coerce(Type::Numeric).ok()).collect::<Option<_>>()?;
 
     Some(combine(operands, decimal::result_type(name, args), span, |nodes| {
-        Node::call(move |row| apply(&*nodes[0].get(row)?, &*nodes[1].get(row)?, exact, float))
+        // Finding the digits of a float costs more than the arithmetic.
+        let constants = [0, 1].map(|side| nodes[side].as_constant().and_then(Decimal::from_value));
+        Node::call(move |row| apply([&*nodes[0].get(row)?, &*nodes[1].get(row)?], &constants, exact, float))
     }))
 }
 
 /// Divides a sum by the number of its terms.
 pub(crate) fn mean(sum: &Value, count: i64) -> Eval<Value> {
-    apply(sum, &Value::Int(count), quotient, math::divide)
+    apply([sum, &Value::Int(count)], &[None; 2], quotient, math::divide)
 }
 
 /// Returns the decimal that has all digits of a float, or else that float.
@@ -47,13 +49,16 @@ pub(crate) fn from_float(number: f64) -> Value {
     Decimal::from_f64(number).map_or(Value::Float(number), Value::from)
 }
 
+/// `known` has the operands that have been converted already.
 #[inline]
-fn apply(a: &Value, b: &Value, exact: ExactStep, float: FloatStep) -> Eval<Value> {
+fn apply([a, b]: [&Value; 2], known: &[Option<Decimal>; 2], exact: ExactStep, float: FloatStep) -> Eval<Value> {
     if a.is_null() || b.is_null() {
         return Ok(Value::Null);
     }
 
-    match Decimal::from_value(a).zip(Decimal::from_value(b)).and_then(|(a, b)| exact(a, b)) {
+    let left = known[0].or_else(|| Decimal::from_value(a));
+    let right = known[1].or_else(|| Decimal::from_value(b));
+    match left.zip(right).and_then(|(a, b)| exact(a, b)) {
         Some(result) => Ok(result.into()),
         // Adding zero turns -0 into 0.
         None => float(Float::read(&(), a)?, Float::read(&(), b)?).map(|result| from_float(result + 0.0)),

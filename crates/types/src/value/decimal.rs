@@ -151,9 +151,10 @@ impl Decimal {
     #[inline]
     pub fn from_f64(number: f64) -> Option<Self> {
         for (scale, power) in (0..).zip(&POWERS[..8]) {
-            let digits = (number * power).round();
-            if digits.abs() < FLOAT_LIMIT as f64 && digits / power == number {
-                return Self::new((digits as i64).into(), scale);
+            // `round` would call a library function. This differs from it only next to a half, where the test fails.
+            let digits = (number * power + 0.5_f64.copysign(number)) as i64;
+            if digits.unsigned_abs() < FLOAT_LIMIT && digits as f64 / power == number {
+                return Self::new(digits.into(), scale);
             }
         }
         format_compact!("{number:e}").parse().ok()
