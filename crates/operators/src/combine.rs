@@ -18,7 +18,7 @@ use crate::transform::{Checked, Row, Transformer, event_time, timestamp};
 
 /// The bolt flushes early when it holds this many groups, or about this many bytes.
 pub(crate) const MAX_GROUPS: usize = 16_384;
-pub(crate) const MAX_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// The field that follows those of the node. It is null for a group of rows.
 const ORIGIN: &str = "origin";

@@ -74,6 +74,7 @@ mod history;
 mod inspect;
 mod join;
 mod keyed;
+mod keys;
 mod learning;
 mod legacy;
 mod map;

@@ -35,6 +35,9 @@ pub struct QueryOptions {
     /// With `changes`: whether the default stream may have only a key's latest result from time to time, if no component
     /// reads it. That is faster, but a test or a tap then misses the result of each row.
     pub skips_unread_results: bool,
+    /// In a topology with checkpoints: whether aggregates and Top N may emit their changes only once for each checkpoint.
+    /// That is faster, and delays no reader behind [`add_delivery`](crate::add_delivery). It has no effect with `ttl`.
+    pub emits_at_checkpoints: bool,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
     /// The functions that the query may call in batches.

@@ -22,6 +22,8 @@ pub(crate) struct Setup {
     pub ttl: Option<Duration>,
     /// See [`QueryOptions::keep_closed`](crate::QueryOptions::keep_closed).
     pub keep_closed: Option<Duration>,
+    /// Whether updating results may wait for a checkpoint.
+    pub emits_at_checkpoints: bool,
     /// A mistake in the topology, reported when a task starts.
     pub error: Option<String>,
 }

@@ -149,6 +149,8 @@ impl Instance<'_> {
             tables: node.transform.steps.iter().enumerate().map(table).collect(),
             ttl: self.options.ttl.filter(|_| self.plan.expires(index)),
             keep_closed: self.options.keep_closed,
+            // A key's time to live counts from its last row, so no row may wait.
+            emits_at_checkpoints: self.options.emits_at_checkpoints && self.options.ttl.is_none(),
             error: self.check(builder, node, inputs).err(),
         }
     }

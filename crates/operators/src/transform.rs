@@ -60,7 +60,7 @@ impl<'a> Row<'a> {
 
     /// Iterates over the values from a column on.
     #[inline]
-    pub fn iter_from(self, column: usize) -> impl Iterator<Item = &'a Value> {
+    pub fn iter_from(self, column: usize) -> impl Iterator<Item = &'a Value> + Clone {
         self.slots[column..].iter().map(move |slot| self.resolve(*slot))
     }
 

@@ -5,12 +5,15 @@
 //! back into range.
 
 mod arguments;
+mod changed;
+mod combiner;
+mod distinct;
 mod group;
 mod inspect;
-mod latest;
 mod legacy;
 mod pages;
 mod partial;
+mod results;
 mod selector;
 
 use std::sync::Arc;
@@ -24,20 +27,19 @@ use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Emit, GroupAggregate};
 
 use self::arguments::Arguments;
-use self::group::{Changes, Group, Outcome, Shape, Stores};
+use self::group::{Changes, Group, Shape, Stores};
 pub(crate) use self::inspect::{describe_result, group_json};
-use self::latest::Latest;
 use self::legacy::Released;
 use self::pages::{DistinctPages, Page};
 use self::partial::has_row_readers;
 pub(crate) use self::partial::{Partial, PartialBolt};
+use self::results::Results;
 use crate::builtin::Builtin;
 use crate::changes::{Batch, CHANGES, Output, with_weight};
 use crate::decoder::{Decoder, decode};
 use crate::expiry;
 use crate::keyed::Counts;
 use crate::setup::Planned;
-use crate::values::is_identical;
 
 pub(crate) const DECODERS: &[Decoder] = &[decode::<Page>];
 
@@ -45,7 +47,7 @@ pub(crate) const DECODERS: &[Decoder] = &[decode::<Page>];
 const GLOBAL_KEY: [Value; 1] = [Value::Null];
 
 pub(crate) struct AggregateBolt {
-    output: Output,
+    results: Results,
     keys: usize,
     shape: Shape,
     emit: Emit,
@@ -66,11 +68,6 @@ pub(crate) struct AggregateBolt {
     now: Option<Timestamp>,
     /// The rows that wait for the next flush, unless each row has a result.
     batch: Batch,
-    /// Set if each row has a result, and the changes are read too.
-    latest: Option<Latest>,
-    /// The current group's result before and after its change.
-    old: Outcome,
-    new: Outcome,
 }
 
 impl AggregateBolt {
@@ -94,7 +91,7 @@ impl AggregateBolt {
     fn update<'a>(&mut self, key: &[Value], changes: impl Changes<'a>, out: &mut Collector<'_>) -> Result {
         self.convert_released(key, out)?;
         let expires = self.ttl.map(|ttl| (*self.now.get_or_insert_with(|| expiry::now(out)) + ttl).micros());
-        let needs_old = self.needs_old_result(key);
+        self.results.begin(key, out);
 
         let mut is_new = false;
         let mut group = self.groups.get_or_insert_with(out, key, || {
@@ -109,15 +106,13 @@ impl AggregateBolt {
             *group = taken;
         }
 
-        if needs_old && !is_new {
-            self.old.compute(&self.shape, key, group);
-        } else {
-            self.old.clear();
+        if self.results.needs_old() && !is_new {
+            self.results.change.old.compute(&self.shape, key, group);
         }
 
         // Upserts read only the retractions of windows, which never overtake their row. A key's first change can still be
         // one, if an update has added this bolt after that row.
-        let skips_removals = is_new && self.output.node().output.is_upsert();
+        let skips_removals = is_new && self.results.output.node().output.is_upsert();
         let changes = changes.skip_while(move |(_, weight)| skips_removals && *weight < 0);
 
         if group.apply(&self.shape, changes.clone())? {
@@ -127,8 +122,8 @@ impl AggregateBolt {
             *group = taken;
         }
 
-        if self.emit != Emit::AtEnd {
-            self.new.compute(&self.shape, key, group);
+        if self.results.needs_new() {
+            self.results.change.new.compute(&self.shape, key, group);
         }
         let is_removed = group.is_empty() && !self.shape.is_global;
         let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
@@ -144,64 +139,17 @@ impl AggregateBolt {
         self.lasting.add(out, i64::from(expires.is_none() && !is_removed) - i64::from(had_no_expiry && !is_new))?;
 
         match self.emit {
-            Emit::EachRow => self.emit_row(out),
+            Emit::EachRow => self.results.emit_upsert(out),
             Emit::AtEnd if is_new => self.ends.set(out, key, Timestamp::MAX)?,
             Emit::EachCheckpoint | Emit::AtEnd => {}
         }
-        self.emit_change(key, out);
-        Ok(())
+        self.results.finish(key, out);
+        self.emit_if_full(out)
     }
 
-    /// Returns `true` if a change of this key's result needs the previous one, for its removal.
     #[inline]
-    fn needs_old_result(&self, key: &[Value]) -> bool {
-        match self.emit {
-            Emit::EachRow => self.latest.as_ref().is_some_and(|latest| !latest.contains(key)),
-            Emit::EachCheckpoint => true,
-            Emit::AtEnd => false,
-        }
-    }
-
-    /// Emits or rejects the new result as an upsert.
-    #[inline]
-    fn emit_row(&mut self, out: &mut Collector<'_>) {
-        let transformer = &mut self.output.transformer;
-
-        match self.new.error {
-            Some(error) => transformer.reject(&self.new.row, &error.to_string(), out),
-            None if self.new.row.is_empty() => {}
-            None => transformer.emit(&self.new.row, out),
-        }
-    }
-
-    /// Passes the change from the old result to the new one to the readers of changes.
-    #[inline]
-    fn emit_change(&mut self, key: &[Value], out: &mut Collector<'_>) {
-        if self.emit == Emit::EachRow {
-            if let Some(latest) = &mut self.latest {
-                latest.replace(key, self.old.valid_row(), self.new.valid_row());
-            }
-            return;
-        }
-        if self.old.error == self.new.error && is_identical(&self.old.row, &self.new.row) {
-            return;
-        }
-
-        for (outcome, weight) in [(&self.old, -1), (&self.new, 1)] {
-            match outcome.error {
-                Some(error) => self.output.fail(key, weight, error.to_string()),
-                None if outcome.row.is_empty() => {}
-                None => self.output.emit(&outcome.row, weight, out),
-            }
-        }
-
-        // No component reads these upserts, but a tap shows them. The change above has reported any failure.
-        if self.output.node().output.is_upsert() && !self.new.valid_row().is_empty() {
-            let _ = self.output.transformer.run(&self.new.row, |row| {
-                out.emit(row);
-                Ok(())
-            });
-        }
+    fn emit_if_full(&mut self, out: &mut Collector<'_>) -> Result {
+        if self.results.is_full() { self.results.emit_changed(&self.shape, self.groups, out) } else { Ok(()) }
     }
 
     /// Moves a key's group from the tables of an earlier release, if they have it.
@@ -245,9 +193,9 @@ impl AggregateBolt {
 
         let group = Group::new(&self.shape);
         if self.emit != Emit::AtEnd {
-            self.old.clear();
-            self.new.compute(&self.shape, &GLOBAL_KEY, &group);
-            self.emit_change(&GLOBAL_KEY, out);
+            self.results.begin(&GLOBAL_KEY, out);
+            self.results.change.new.compute(&self.shape, &GLOBAL_KEY, &group);
+            self.results.finish(&GLOBAL_KEY, out);
         }
         if self.emit != Emit::EachCheckpoint {
             self.ends.set(out, &GLOBAL_KEY, Timestamp::MAX)?;
@@ -283,9 +231,9 @@ impl AggregateBolt {
 
         match group.expires.zip(self.ttl) {
             Some((expires, _)) if expiry::has_passed(expires, timer, out) => {
-                self.old.compute(&self.shape, key, &group);
-                self.new.clear();
-                self.emit_change(key, out);
+                self.results.begin(key, out);
+                self.results.change.old.compute(&self.shape, key, &group);
+                self.results.finish(key, out);
                 group.clear(key, &mut self.stores, out)?;
                 return self.create_global(out);
             }
@@ -300,17 +248,19 @@ impl AggregateBolt {
     /// Emits a result that has waited for the end of input.
     fn end(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
         let Some(group) = self.take(key, out)? else { return Ok(()) };
-        self.old.clear();
-        self.new.compute(&self.shape, key, &group);
 
         match self.emit {
             Emit::AtEnd => {
-                self.emit_change(key, out);
-                self.new.clear();
+                self.results.begin(key, out);
+                self.results.change.new.compute(&self.shape, key, &group);
+                self.results.finish(key, out);
                 return Ok(());
             }
             // No row has caused an upsert of the group that exists without any.
-            Emit::EachRow if group.rows == 0 => self.emit_row(out),
+            Emit::EachRow if group.rows == 0 => {
+                self.results.change.new.compute(&self.shape, key, &group);
+                self.results.emit_upsert(out);
+            }
             Emit::EachRow | Emit::EachCheckpoint => {}
         }
 
@@ -349,7 +299,6 @@ impl Builtin for AggregateBolt {
 
         let needs_each_row = node.output.is_upsert() && has_row_readers(context, context.component());
         let emit = if needs_each_row { Emit::EachRow } else { node.emit };
-        let latest = (emit == Emit::EachRow && node.has_change_stream).then(|| context.stream(CHANGES)).transpose()?;
 
         // Readers get changes only at barriers.
         let can_wait = emit != Emit::EachRow && !node.output.is_append();
@@ -373,11 +322,8 @@ impl Builtin for AggregateBolt {
             has_started: false,
             now: None,
             batch: Batch::default(),
-            latest: latest.map(Latest::new),
-            old: Outcome::default(),
-            new: Outcome::default(),
             shape,
-            output: Output::open(setup, context)?,
+            results: Results::new(Output::open(setup, context)?, emit, context),
         })
     }
 
@@ -402,9 +348,10 @@ impl Builtin for AggregateBolt {
         out.set_key_group(key_group);
 
         match self.expiries.key(timer) {
-            Some(key) => self.expire(key, timer, out),
-            None => self.end(self.ends.key(timer).ok_or("unknown timer")?, out),
+            Some(key) => self.expire(key, timer, out)?,
+            None => self.end(self.ends.key(timer).ok_or("unknown timer")?, out)?,
         }
+        self.emit_if_full(out)
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
@@ -418,15 +365,20 @@ impl Builtin for AggregateBolt {
             self.create_global(out)?;
         }
 
-        if let Some(latest) = &mut self.latest {
-            latest.flush(&mut self.output.transformer, out);
+        if self.results.is_due(out) {
+            self.results.emit_changed(&self.shape, self.groups, out)?;
         }
-        self.output.flush(out);
+        self.results.output.flush(out);
         Ok(())
     }
 
-    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.output.flush(out);
+    fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
+        // A reader may finish its output at the end of input.
+        if watermark == Timestamp::MAX {
+            self.results.emit_changed(&self.shape, self.groups, out)?;
+        }
+
+        self.results.output.flush(out);
         Ok(())
     }
 }

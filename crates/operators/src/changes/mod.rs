@@ -4,6 +4,7 @@
 //! not positive as absent.
 
 mod batch;
+mod candidates;
 mod current;
 mod delivery;
 mod drain;
@@ -15,6 +16,7 @@ mod moving;
 mod multiset;
 mod output;
 mod over;
+mod pace;
 mod pair;
 mod partition;
 mod pending;
@@ -29,7 +31,9 @@ pub(crate) use current::CurrentBolt;
 pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
 pub(crate) use output::{MapChanges, Output};
 pub(crate) use over::OverBolt;
+pub(crate) use pace::Pace;
 pub(crate) use pair::PairBolt;
+pub(crate) use pending::row_bytes;
 pub(crate) use temporal::TemporalBolt;
 pub use upserts::{UpsertTable, add_upsert_router, add_upserts};
 pub(crate) use values::Constants;

@@ -66,6 +66,13 @@ impl Output {
         }
     }
 
+    /// Emits a change unless its transform fails. Another stream must have rejected such a row.
+    pub fn emit_if_valid(&mut self, row: &[Value], weight: i64, out: &mut Collector<'_>) {
+        if let Some(stream) = self.changes {
+            let _ = self.transformer.emit_change(row, weight, stream, out);
+        }
+    }
+
     /// Records that a result cannot be computed. Its removal must fail too.
     #[cold]
     pub fn fail(&mut self, row: &[Value], weight: i64, reason: String) {

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use squall::{
-    BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
-    ValueState,
+    BoltContext, Collector, Declarer, KeyGroup, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple,
+    Value, ValueState,
 };
 use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Emit, OverMode, OverWindow};
 
-use super::Output;
 use super::batch::{Batch, Changes, split_weight};
+use super::candidates::Candidates;
 use super::frames::{Pass, emit_results};
 use super::in_order::{InOrder, Progress, time_of};
 use super::marks::{Marks, Start};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
+use super::{Output, Pace};
 use crate::builtin::Builtin;
 use crate::closed::ClosedPartitions;
 use crate::expiry::Deadlines;
@@ -41,8 +42,10 @@ pub(crate) struct OverBolt {
     late: Option<LateRows>,
     /// Set if the partitions are windows.
     closed: Option<ClosedPartitions>,
-    /// Set if the cheaper Top N applies.
+    /// Set if the cheaper Top N applies. Its rows wait in `candidates` instead of `batch`.
     top: Option<Top>,
+    candidates: Candidates,
+    pace: Pace,
     /// Set for a Top N without a window, which removes the results of a partition that expires.
     deadlines: Option<Deadlines>,
     /// Whether the store expires the rows and the progress, so that those in use must be written again.
@@ -83,6 +86,9 @@ impl OverBolt {
     }
 
     fn process(&mut self, out: &mut Collector<'_>) -> Result {
+        if !self.candidates.is_empty() {
+            return self.process_candidates(out);
+        }
         if self.batch.is_empty() {
             return Ok(());
         }
@@ -94,26 +100,48 @@ impl OverBolt {
         updated
     }
 
-    fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
-        let State { partitions, progress, timers } = self.state;
-        let over = Arc::clone(&self.over);
-        let (key, mut net) = (changes.key, Entries::new());
-        out.set_key_group(changes.group);
+    fn process_candidates(&mut self, out: &mut Collector<'_>) -> Result {
+        let mut candidates = std::mem::take(&mut self.candidates);
+        let emits = !self.waits_for_end();
+
+        let updated = candidates.iter().try_for_each(|best| {
+            self.touch(best.group, best.key, out)?;
+            let Some(top) = &mut self.top else { return Ok(()) };
+            top.update((&self.over, self.state.partitions), &best, emits.then_some(&mut self.output), out)
+        });
+
+        candidates.clear();
+        self.candidates = candidates;
+        updated
+    }
+
+    fn waits_for_end(&self) -> bool {
+        self.over.mode == OverMode::Updating && self.output.node().emit == Emit::AtEnd
+    }
+
+    /// Selects a partition that has new rows, and updates its expiry and its timer for the end of input.
+    fn touch(&self, group: KeyGroup, key: &[Value], out: &mut Collector<'_>) -> Result {
+        out.set_key_group(group);
+
         if let Some(deadlines) = self.deadlines {
             deadlines.renew(key, out)?;
         }
         if self.renews {
-            progress.get_mut(out, key)?;
+            self.state.progress.get_mut(out, key)?;
         }
+        if self.waits_for_end() {
+            self.state.timers.set(out, key, Timestamp::MAX)?;
+        }
+        Ok(())
+    }
 
-        let waits_for_end = over.mode == OverMode::Updating && self.output.node().emit == Emit::AtEnd;
-        if waits_for_end {
-            timers.set(out, key, Timestamp::MAX)?;
-        }
-        if let Some(top) = &mut self.top {
-            return top.update((&over, partitions), changes, (!waits_for_end).then_some(&mut self.output), out);
-        }
+    fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
+        let State { partitions, progress, timers } = self.state;
+        let over = Arc::clone(&self.over);
+        let key = changes.key;
+        self.touch(changes.group, key, out)?;
 
+        let mut net = Entries::new();
         let known = if over.by_arrival || over.mode == OverMode::InOrder { progress.get(out, key)? } else { None };
         let (mut last, mut next) = known.map_or_else(Default::default, |known| (known.last, known.past.ranks));
         next.advance(false);
@@ -133,7 +161,7 @@ impl OverBolt {
             progress.get_or_insert_with(out, key, Progress::default)?.last = last;
         }
         match over.mode {
-            OverMode::Updating if waits_for_end => self.store(key, net, out)?,
+            OverMode::Updating if self.waits_for_end() => self.store(key, net, out)?,
             OverMode::Updating => self.revise(key, net, out)?,
             OverMode::Window { key: window, offset } => {
                 self.store(key, net, out)?;
@@ -282,6 +310,8 @@ impl Builtin for OverBolt {
             OverMode::InOrder | OverMode::Updating => None,
         };
 
+        let top = Top::new(over, setup.node.input.is_retract());
+
         // Readers get changes only at barriers.
         context.hints().spacing = setup.node.output.is_retract().then_some(FlushSpacing::WhileIdle);
 
@@ -291,7 +321,9 @@ impl Builtin for OverBolt {
             state,
             late: setup.node.drops_late_rows().then(|| LateRows::new(context)).transpose()?,
             closed,
-            top: Top::new(over, setup.node.input.is_retract()),
+            pace: if top.is_some() { Pace::of(setup, context) } else { Pace::EachFlush },
+            top,
+            candidates: Candidates::default(),
             deadlines,
             renews: ttl.is_some(),
             batch: Batch::default(),
@@ -310,10 +342,19 @@ impl Builtin for OverBolt {
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let (row, weight) = split_weight(tuple.values())?;
         let (key, row) = row.split_at(self.keys);
-        let is_on_time = self.admit(key, row, out)?;
+        if !self.admit(key, row, out)? {
+            return Ok(());
+        }
 
-        let is_full = is_on_time && self.batch.add(out.key_group(), key, row, weight);
-        if is_full && self.batch.len() >= self.reread { self.process(out) } else { Ok(()) }
+        let is_full = if let Some(top) = &self.top {
+            for _ in 0..usize::try_from(weight).unwrap_or(0).min(top.size()) {
+                self.candidates.add((&self.over.order, top.size()), out.key_group(), key, row);
+            }
+            self.candidates.is_full()
+        } else {
+            self.batch.add(out.key_group(), key, row, weight) && self.batch.len() >= self.reread
+        };
+        if is_full { self.process(out) } else { Ok(()) }
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
@@ -347,7 +388,7 @@ impl Builtin for OverBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         let waits = self.reread > MAX_CHEAP_ROWS && self.has_barriers && !out.is_at_barrier();
-        if !waits || out.current_watermark() == Some(Timestamp::MAX) {
+        if (!waits && self.pace.is_due(out)) || out.current_watermark() == Some(Timestamp::MAX) {
             self.process(out)?;
         }
 

@@ -9,10 +9,10 @@ use squall::{KeyGroup, Value};
 use crate::values::append;
 
 /// Each time this many values have been appended, they are checked for strings that keep much other memory alive.
-const CHECKED_VALUES: usize = 512;
+pub(super) const CHECKED_VALUES: usize = 512;
 
 /// Returns the approximate memory of a row.
-pub(super) fn row_bytes(row: &[Value]) -> usize {
+pub(crate) fn row_bytes(row: &[Value]) -> usize {
     size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>()
 }
 

@@ -1,16 +1,15 @@
 //! Top N by `row_number` over rows that are never removed. It compares encoded rows, and decodes only those whose
 //! results change.
 
-use std::collections::BinaryHeap;
 use std::iter::repeat_n;
-use std::mem::{swap, take};
+use std::mem::take;
 
 use smallvec::SmallVec;
 use squall::{Collector, Result, SortKey, Value};
 use squall_sql::physical::{Limit, OverCall, OverMode, OverWindow, Ranking};
 
 use super::Output;
-use super::batch::Changes;
+use super::candidates::Best;
 use super::partition::{Partitions, decode, order_key, sort_key};
 use crate::values::append;
 
@@ -34,47 +33,38 @@ impl Top {
         Some(Self { limit, result: Vec::new(), order: SortKey::new() })
     }
 
-    /// Returns the [`order_key`] beyond which new rows are outranked by other new rows, if there are enough of them.
-    fn cutoff(&mut self, over: &OverWindow, changes: &Changes<'_>) -> Option<SortKey> {
-        let rows = || changes.iter().filter(|(_, weight)| *weight > 0).map(|(row, _)| row);
-        rows().nth(self.limit.last)?;
-        let mut best: BinaryHeap<_> =
-            rows().take(self.limit.last).map(|row| order_key(over, row, SortKey::new())).collect();
-        for row in rows().skip(self.limit.last) {
-            self.order = order_key(over, row, take(&mut self.order));
-            if let Some(mut worst) = best.peek_mut().filter(|worst| self.order < **worst) {
-                swap(&mut *worst, &mut self.order);
-            }
-        }
-        best.pop()
+    /// Returns the number of rows that a partition keeps.
+    pub fn size(&self) -> usize {
+        self.limit.last
     }
 
     /// Adds rows to a partition, and emits the changes of its result if there is an `output`.
     pub fn update(
         &mut self,
         (over, Partitions(table)): (&OverWindow, Partitions),
-        changes: &Changes<'_>,
+        best: &Best<'_>,
         output: Option<&mut Output>,
         out: &mut Collector<'_>,
     ) -> Result {
-        let (key, last) = (changes.key, self.limit.last);
+        let (key, last) = (best.key, self.limit.last);
         let copies = |count: i64| usize::try_from(count).unwrap_or(0).min(last);
         let stored = table.scan(out, key, .., last)?;
         let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));
-        let (bound, mut added) = (before().nth(last - 1), SmallVec::<[_; 2]>::new());
-        let own_cutoff = self.cutoff(over, changes);
-        let cutoff = own_cutoff.iter().chain(bound.map(|(bound, _)| bound)).min();
-        for (row, weight) in changes.iter() {
+        let worst = before().nth(last - 1).map(|(sort, _)| sort);
+
+        let mut added = SmallVec::<[_; 2]>::new();
+        for row in best.rows() {
             // Most rows lose by their order alone, which is much cheaper to encode than the whole row.
-            if let Some(cutoff) = cutoff {
+            if let Some(worst) = worst {
                 self.order = order_key(over, row, take(&mut self.order));
-                if self.order > *cutoff {
-                    continue;
+                if self.order > *worst {
+                    break;
                 }
             }
+
             let sort = sort_key(over, row);
-            if bound.is_none_or(|(bound, _)| sort <= *bound) {
-                added.extend(repeat_n((sort, row), copies(weight)));
+            if worst.is_none_or(|worst| sort <= *worst) {
+                added.push((sort, row));
             }
         }
         if added.is_empty() {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use squall::testing::{Completed, EPOCH, Mock};
+use squall::testing::{CapturedRow, CompleteOptions, Completed, EPOCH, Mock, complete_topology};
 use squall::{Checkpoints, LATE, Value};
 use squall_operators::CHANGES;
 
-use crate::common::{Pipeline, event, rows, run, second};
+use crate::common::{Pipeline, event, fold, rows, run, second};
 
 /// Runs a query without any barrier before the end of the input.
 fn run_with_checkpoints(sql: &str, input: Mock) -> Completed {
@@ -51,4 +51,74 @@ fn changes_wait_briefly_and_only_behind_other_rows() {
     let times = Vec::from_iter(done.rows("q", CHANGES).iter().map(|row| row.at().millis() - EPOCH.millis()));
     let delays = Vec::from_iter(times.iter().map(|time| time - times[0]));
     assert!(matches!(delays[..], [0, 9..=12, 9..=12]), "{times:?}");
+}
+
+/// Runs a query that may emit only at checkpoints. They are a second apart, and one row arrives every 20 ms.
+fn run_paced(sql: &str, input: &[Vec<Value>], crash_at: Option<Duration>) -> Completed {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.tasks = Some(2);
+    pipeline.options.changes = true;
+    pipeline.options.skips_unread_results = true;
+    pipeline.options.emits_at_checkpoints = true;
+    let mut builder = pipeline.query("q", sql).builder;
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+
+    let input = input.iter().fold(Mock::new(), |mock, row| mock.row(row.clone()).wait(Duration::from_millis(20)));
+    let mut options = CompleteOptions::new().mock("a", input).mock("b", Mock::new());
+    if let Some(at) = crash_at {
+        options = options.crash_at(at);
+    }
+    complete_topology(builder, options).expect("it runs")
+}
+
+fn changes(done: &Completed) -> Vec<&[Value]> {
+    done.rows("q", CHANGES).iter().map(CapturedRow::values).collect()
+}
+
+#[test]
+fn a_key_changes_once_for_each_checkpoint_and_loses_nothing_in_a_crash() {
+    // Every row changes the result of its key, and the input ends between two checkpoints.
+    let input = Vec::from_iter((0..230).map(|n| event(["x", "y"][n as usize % 2], n, 0)));
+
+    for sql in [
+        "SELECT k, sum(n) AS s, count(DISTINCT n) AS d FROM a GROUP BY k",
+        "SELECT k, median(n) AS m FROM a GROUP BY k",
+        "SELECT k, max(s) AS m FROM (SELECT k, n % 3 AS r, sum(n) AS s FROM a GROUP BY 1, 2) t GROUP BY k",
+        "SELECT DISTINCT ON (k) k, n FROM a ORDER BY k, n DESC",
+    ] {
+        let mut pipeline = Pipeline::new(1, 1);
+        pipeline.options.changes = true;
+        let expected = fold(changes(&pipeline.query("q", sql).run(Mock::rows(input.clone()), Mock::new())));
+
+        let done = run_paced(sql, &input, None);
+        let added = changes(&done).iter().filter(|row| row[0] == "x".into() && row.last() == Some(&1.into())).count();
+        assert!((4..=7).contains(&added), "{sql}: {added} results");
+        assert_eq!(fold(changes(&done)), expected, "{sql}");
+
+        let crashed = run_paced(sql, &input, Some(Duration::from_millis(2_500)));
+        assert_eq!((crashed.rollbacks(), fold(changes(&crashed))), (1, expected), "{sql}");
+    }
+}
+
+#[test]
+fn more_keys_than_an_operator_holds_are_emitted_before_the_checkpoint() {
+    let keys = 17_000;
+    let text = "t".repeat(300);
+    let input = Mock::rows((0..keys + 10).map(|n| event(&text, n % keys, n / keys)));
+
+    for sql in [
+        "SELECT * FROM (SELECT n, max(at) AS at FROM a GROUP BY n) t",
+        "SELECT n, at, length(k) FROM (SELECT DISTINCT ON (n) * FROM a ORDER BY n, at DESC) t",
+    ] {
+        let mut pipeline = Pipeline::new(1, 1);
+        pipeline.memory = "64MiB";
+        pipeline.options.emits_at_checkpoints = true;
+        pipeline.builder.checkpoints(Checkpoints::new(Duration::from_secs(3_600)));
+        let done = pipeline.query("q", sql).run(input.clone().wait(Duration::from_secs(60)), Mock::new());
+
+        let first = done.rows("q", CHANGES).iter().map(CapturedRow::at).min();
+        assert!(first.is_some_and(|at| at < EPOCH + Duration::from_secs(30)), "{sql}");
+        let times = fold(changes(&done)).into_iter().map(|row| row[1].clone());
+        assert!(times.eq((0..keys).map(|n| Value::from(second(i64::from(n < 10))))), "{sql}");
+    }
 }

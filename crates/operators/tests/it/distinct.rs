@@ -69,3 +69,29 @@ fn an_expired_group_forgets_all_its_values() {
     let (first, second) = results.split_at(input().count());
     assert_eq!(first, second);
 }
+
+#[test]
+fn many_filters_of_one_column_are_combined_exactly() {
+    // The combiner has a bit for each of 16 filters. No row passes all of them, and some pass none.
+    let divisors = 2..22;
+    let calls = divisors.clone().map(|d| format!("count(DISTINCT n) FILTER (WHERE id % {d} = 0) AS c{d}"));
+    let sql = format!("SELECT * FROM (SELECT k, {} FROM a GROUP BY k) t", Vec::from_iter(calls).join(", "));
+
+    let number = |id: i64| (id % 13 > 0).then_some(id * id % 97);
+    let key = |id: i64| if id == 60 { "single" } else { ["x", "y", "z"][id as usize % 7 % 3] };
+    let input = (0..1_000).map(|id| {
+        let mut row = event(key(id), 0, 0);
+        row[0] = id.into();
+        row[2] = number(id).into();
+        row
+    });
+    let done = Pipeline::new(1, 1).query("q", &sql).run(Mock::rows(input), Mock::new());
+
+    let expected = ["single", "x", "y", "z"].map(|own| {
+        let values =
+            |d: i64| BTreeSet::from_iter((0..1_000).filter(|id| key(*id) == own && id % d == 0).filter_map(number));
+        Vec::from_iter([own.into()].into_iter().chain(divisors.clone().map(|d| Value::Int(values(d).len() as i64))))
+    });
+    assert_eq!(fold(done.rows("q", CHANGES).iter().map(CapturedRow::values)), expected);
+    assert!(done.metrics().component("q").expect("q").total.executed < 500);
+}

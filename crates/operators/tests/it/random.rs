@@ -134,6 +134,7 @@ fn topology(query: &squall_sql::Query, seed: u64, random: &mut Random) -> Topolo
         builder.spout(name, move || Input { has_changes: name != "a" });
     }
     (options.parallelism, options.tasks) = (Some(1 + random.below(2) as u32), Some(2 + random.below(3) as u32));
+    options.emits_at_checkpoints = !seed.is_multiple_of(7);
     add_query(&mut builder, "q", query, options);
     if output.has_changes {
         let (inputs, key) = ([("q".into(), CHANGES.into())], output.unique_keys().next().map(Vec::as_slice));

@@ -181,6 +181,8 @@ impl Builder<'_> {
                 options.ttl = keys.ttl.map(|it| it.0);
                 options.keep_closed = keys.keep_closed.map(|it| it.0);
                 options.corrections = query.corrections;
+                // Changes leave a pipeline's queries only through a delivery.
+                options.emits_at_checkpoints = true;
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
 
                 let parts = add_plan(&mut self.topology, id, &query.physical, &options);

@@ -354,6 +354,11 @@ impl Aggregate {
             )
     }
 
+    /// Returns `true` for a `count` without `DISTINCT`.
+    pub fn counts_rows(&self) -> bool {
+        !self.distinct && self.function == Function::Count
+    }
+
     /// Returns `true` for `count(DISTINCT ...)`.
     pub fn counts_distinct(&self) -> bool {
         self.distinct && self.function == Function::Count
