@@ -2,20 +2,22 @@
 
 use std::iter::repeat_n;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall::{
-    BoltContext, Collector, Declarer, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer, Timestamp, Tuple,
-    Value,
+    BoltContext, Collector, Declarer, KeyGroup, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer, Timestamp,
+    Tuple, Value,
 };
-use squall_sql::physical::{Emit, JoinKind, PairJoin};
+use squall_sql::physical::{Emit, JoinKind, PairJoin, Threshold};
 
 use super::{JoinInput, Output};
 use crate::builtin::Builtin;
 use crate::range::{Location, RangeIndexes};
 use crate::setup::Planned;
 use crate::transform::all_hold;
+use crate::values::is_identical;
 
 /// The number of rows that are read at a time.
 const PAGE: usize = 1_024;
@@ -55,6 +57,27 @@ fn scan(
     }
 }
 
+/// Visits a key's rows of one side for an index.
+fn locate_rows(
+    side: MapState<Entry>,
+    key: &[Value],
+    out: &mut Collector<'_>,
+    visit: &mut dyn FnMut(Location, &[Value]),
+) -> Result {
+    let scanned = scan(side, key, out, |sort, _, _| {
+        visit(Location { sort: sort.clone(), offset: 0 }, &Vec::from_iter(decode(sort)));
+        Ok(())
+    });
+    scanned.map(drop)
+}
+
+/// The removal of one copy of a right row.
+struct Removal {
+    group: KeyGroup,
+    key: Vec<Value>,
+    row: Vec<Value>,
+}
+
 pub(crate) struct PairBolt {
     output: Output,
     keys: usize,
@@ -66,6 +89,11 @@ pub(crate) struct PairBolt {
     /// Whether rows expire. A match then writes both rows, so a matched row never outlives all its partners.
     has_ttl: bool,
     indexes: RangeIndexes,
+    threshold: Option<Threshold>,
+    /// The left rows by the operand of the threshold.
+    by_threshold: RangeIndexes,
+    /// With a threshold, a removal waits for the next row, which is usually its replacement.
+    removal: Option<Removal>,
     joined: Vec<Value>,
 }
 
@@ -99,13 +127,7 @@ impl PairBolt {
     fn probe(&mut self, change: &JoinInput<'_>, out: &mut Collector<'_>) -> Result<i64> {
         let JoinInput { key, is_left, row, .. } = *change;
         let other = self.sides[usize::from(is_left)];
-        let found = self.indexes.search(key, is_left, row, |visit| {
-            let scanned = scan(other, key, out, |sort, _, _| {
-                visit(Location { sort: sort.clone(), offset: 0 }, &Vec::from_iter(decode(sort)));
-                Ok(())
-            });
-            scanned.map(drop)
-        })?;
+        let found = self.indexes.search(key, is_left, row, |visit| locate_rows(other, key, out, visit))?;
 
         let mut matches = 0;
         if let Some(found) = found {
@@ -169,6 +191,143 @@ impl PairBolt {
         Ok(copies)
     }
 
+    /// Stores a change, and emits the changes of the result.
+    fn apply(&mut self, change: &JoinInput<'_>, out: &mut Collector<'_>) -> Result {
+        let JoinInput { key, is_left, row, weight } = *change;
+        if key.iter().any(Value::is_null) {
+            self.emit_alone((is_left, row), false, weight, out);
+            return Ok(());
+        }
+
+        let own = self.sides[usize::from(!is_left)];
+        let sort = SortKey::new().values(row);
+        let stored = own.get(out, key, &sort)?;
+        let mut entry = stored.unwrap_or_default();
+        let change = self.effective(is_left, entry.copies + weight) - self.effective(is_left, entry.copies);
+        entry.copies += weight;
+        if change != 0 {
+            let was_matched = entry.matches > 0;
+            entry.matches = self.probe(&JoinInput { key, is_left, row, weight: change }, out)?;
+
+            // A partner from before the TTL was set can expire first. The earlier copies have no result without a partner,
+            // so a later match must not remove one.
+            if self.has_ttl && was_matched && entry.matches == 0 {
+                entry.copies = weight;
+            }
+
+            match self.end {
+                Some(end) if self.stands_alone(is_left) => end.set(out, key, Timestamp::MAX)?,
+                _ => self.emit_alone((is_left, row), entry.matches > 0, change, out),
+            }
+        }
+
+        if stored.is_none() {
+            self.index(key, is_left, &sort, row);
+        }
+        match stored {
+            _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
+            Some(_) => own.insert(out, key, &sort, &entry)?,
+            None => own.insert_new(out, key, &sort, &entry)?,
+        }
+        Ok(())
+    }
+
+    /// Adds a new row to the indexes of its key.
+    fn index(&mut self, key: &[Value], is_left: bool, sort: &SortKey, row: &[Value]) {
+        for indexes in [&mut self.indexes, &mut self.by_threshold] {
+            if indexes.has_index(key, is_left) {
+                indexes.insert(key, is_left, Location { sort: sort.clone(), offset: 0 }, row);
+            }
+        }
+    }
+
+    /// Applies the removal that waits, if there is one. The current key group stays the same.
+    fn apply_removal(&mut self, out: &mut Collector<'_>) -> Result {
+        let Some(Removal { group, key, row }) = self.removal.take() else { return Ok(()) };
+
+        let current = out.key_group();
+        out.set_key_group(group);
+        let applied = self.apply(&JoinInput { key: &key, is_left: false, row: &row, weight: -1 }, out);
+        out.set_key_group(current);
+        applied
+    }
+
+    /// Applies a change together with the waiting removal, if the two only move the threshold. Otherwise returns `false`.
+    fn replace(&mut self, change: &JoinInput<'_>, out: &mut Collector<'_>) -> Result<bool> {
+        let JoinInput { key, is_left, row, weight } = *change;
+        let (Some(removal), Some(threshold)) = (&self.removal, &self.threshold) else { return Ok(false) };
+        if is_left || weight != 1 || removal.key != key {
+            return Ok(false);
+        }
+        if is_identical(&removal.row, row) {
+            self.removal = None;
+            return Ok(true);
+        }
+        let Some(crossed) = threshold.crossed(&removal.row, row) else { return Ok(false) };
+
+        // Each left row then keeps its number of matches.
+        let right = self.sides[1];
+        let old_sort = SortKey::new().values(&removal.row);
+        let new_sort = SortKey::new().values(row);
+        let Some(entry) = right.get(out, key, &old_sort)?.filter(|entry| entry.copies == 1) else { return Ok(false) };
+        if right.get(out, key, &new_sort)?.is_some() {
+            return Ok(false);
+        }
+
+        self.removal = None;
+        self.emit_crossed(key, &crossed, [&old_sort, &new_sort], out)?;
+        right.remove(out, key, &old_sort)?;
+        right.insert_new(out, key, &new_sort, &entry)?;
+        self.index(key, false, &new_sort, row);
+        Ok(true)
+    }
+
+    /// Replaces the pairs of the left rows in `crossed` with an old right row by those with a new one.
+    fn emit_crossed(
+        &mut self,
+        key: &[Value],
+        crossed: &RangeInclusive<f64>,
+        [old, new]: [&SortKey; 2],
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let Self { output, join, sides: [left, _], threshold: Some(threshold), by_threshold, joined, .. } = self else {
+            return Ok(());
+        };
+        let left = *left;
+
+        let mut emit = |sort: &SortKey, entry: Entry, out: &mut Collector<'_>| {
+            joined.clear();
+            joined.extend(decode(sort));
+            let own = threshold.points().interval(true, joined);
+            if entry.copies <= 0 || !own.is_some_and(|it| it.start() <= crossed.end() && crossed.start() <= it.end()) {
+                return Ok(());
+            }
+
+            for (partner, weight) in [(old, -entry.copies), (new, entry.copies)] {
+                joined.truncate(join.left_width);
+                joined.extend(decode(partner));
+                match all_hold(&join.conditions, joined) {
+                    Ok(true) => output.emit(joined, weight, out),
+                    Ok(false) => {}
+                    Err(reason) => output.fail(joined, weight, reason),
+                }
+            }
+            Ok(())
+        };
+
+        let interval = |_: &_| Some(crossed.clone());
+        let Some(found) = by_threshold.search_by(key, false, interval, |visit| locate_rows(left, key, out, visit))?
+        else {
+            let rows = scan(left, key, out, emit)?;
+            by_threshold.record_scan(key, true, rows, out);
+            return Ok(());
+        };
+        for Location { sort, .. } in found {
+            emit(&sort, left.get(out, key, &sort)?.unwrap_or_default(), out)?;
+        }
+        Ok(())
+    }
+
     /// Emits the results that a key's rows of one side have without a partner.
     fn emit_side_alone(&mut self, key: &[Value], is_left: bool, out: &mut Collector<'_>) -> Result {
         let scanned = scan(self.sides[usize::from(!is_left)], key, out, |sort, entry, out| {
@@ -195,6 +354,7 @@ impl Builtin for PairBolt {
         let Planned { setup, shape: join } = &**spec;
         let left = context.map_state_with_ttl("left", setup.ttl)?.compact();
         let right = context.map_state_with_ttl("right", setup.ttl)?.compact();
+        let threshold = Threshold::find(join, &setup.node.transform).filter(|_| setup.node.input.is_retract());
 
         Ok(Self {
             keys: setup.node.keys,
@@ -203,51 +363,31 @@ impl Builtin for PairBolt {
             end: (setup.node.emit == Emit::AtEnd).then(|| context.stored_timers("end")).transpose()?,
             has_ttl: setup.ttl.is_some(),
             indexes: RangeIndexes::new(join),
+            by_threshold: RangeIndexes::by(threshold.as_ref().map(|it| it.points().clone())),
+            threshold,
+            removal: None,
             joined: Vec::new(),
             output: Output::open(setup, context)?,
         })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let JoinInput { key, is_left, row, weight } = JoinInput::split(tuple.values(), self.keys)?;
-        if key.iter().any(Value::is_null) {
-            self.emit_alone((is_left, row), false, weight, out);
+        let change = JoinInput::split(tuple.values(), self.keys)?;
+        if self.replace(&change, out)? {
             return Ok(());
         }
-        let (own, sort) = (self.sides[usize::from(!is_left)], SortKey::new().values(row));
-        let stored = own.get(out, key, &sort)?;
-        let mut entry = stored.unwrap_or_default();
-        let change = self.effective(is_left, entry.copies + weight) - self.effective(is_left, entry.copies);
-        entry.copies += weight;
-        if change != 0 {
-            let was_matched = entry.matches > 0;
-            entry.matches = self.probe(&JoinInput { key, is_left, row, weight: change }, out)?;
+        self.apply_removal(out)?;
 
-            // A partner from before the TTL was set can expire first. The earlier copies have no result without a partner,
-            // so a later match must not remove one.
-            if self.has_ttl && was_matched && entry.matches == 0 {
-                entry.copies = weight;
-            }
-
-            match self.end {
-                Some(end) if self.stands_alone(is_left) => end.set(out, key, Timestamp::MAX)?,
-                _ => self.emit_alone((is_left, row), entry.matches > 0, change, out),
-            }
+        if self.threshold.is_some() && !change.is_left && change.weight == -1 {
+            self.removal = Some(Removal { group: out.key_group(), key: change.key.into(), row: change.row.into() });
+            return Ok(());
         }
-
-        if stored.is_none() && self.indexes.has_index(key, is_left) {
-            self.indexes.insert(key, is_left, Location { sort: sort.clone(), offset: 0 }, row);
-        }
-        match stored {
-            _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
-            Some(_) => own.insert(out, key, &sort, &entry)?,
-            None => own.insert_new(out, key, &sort, &entry)?,
-        }
-        Ok(())
+        self.apply(&change, out)
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let key = self.end.and_then(|end| end.key(timer)).ok_or("unknown timer")?;
+        self.apply_removal(out)?;
 
         for is_left in [true, false] {
             if self.stands_alone(is_left) {
@@ -258,6 +398,7 @@ impl Builtin for PairBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.apply_removal(out)?;
         self.output.flush(out);
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! An index has every stored row of its key and side that can match. It may also have rows that were removed or have
 //! expired, so the join reads each row that it finds from its state.
 
+use std::ops::RangeInclusive;
+
 use hashbrown::HashMap;
 use squall::{Result, Scope, SortKey, Value};
 use squall_sql::physical::{JoinRange, PairJoin};
@@ -60,7 +62,10 @@ pub(crate) struct RangeIndexes {
 
 impl RangeIndexes {
     pub fn new(join: &PairJoin) -> Self {
-        let range = JoinRange::find(&join.conditions, join.left_width);
+        Self::by(JoinRange::find(&join.conditions, join.left_width))
+    }
+
+    pub fn by(range: Option<JoinRange>) -> Self {
         Self { range, sides: Default::default() }
     }
 
@@ -120,6 +125,17 @@ impl RangeIndexes {
         row: &[Value],
         read_partners: impl FnOnce(&mut dyn FnMut(Location, &[Value])) -> Result,
     ) -> Result<Option<Vec<Location>>> {
+        self.search_by(key, is_left, |range| range.interval(is_left, row), read_partners)
+    }
+
+    /// Like [`search`](Self::search), for the partners that overlap any interval.
+    pub fn search_by(
+        &mut self,
+        key: &[Value],
+        is_left: bool,
+        interval: impl FnOnce(&JoinRange) -> Option<RangeInclusive<f64>>,
+        read_partners: impl FnOnce(&mut dyn FnMut(Location, &[Value])) -> Result,
+    ) -> Result<Option<Vec<Location>>> {
         let Some(range) = &self.range else { return Ok(None) };
         let Some(known) = self.sides[usize::from(is_left)].get_mut(key) else { return Ok(None) };
 
@@ -140,7 +156,7 @@ impl RangeIndexes {
         }
 
         let Some(index) = &known.index else { return Ok(None) };
-        let mut found = range.interval(is_left, row).map(|it| index.rows.overlapping(&it)).unwrap_or_default();
+        let mut found = interval(range).map(|it| index.rows.overlapping(&it)).unwrap_or_default();
         if found.len() * MIN_SELECTIVITY > index.rows.len() {
             return Ok(None);
         }

@@ -121,6 +121,41 @@ fn a_large_partition_whose_results_all_change_is_computed_once_for_each_checkpoi
     assert_eq!(result(&done, "q", plan(sql).output()), Vec::from_iter((0..1_140).map(|n| [n, 1_140].map(Value::Int))));
 }
 
+#[test]
+fn a_moving_threshold_changes_only_the_rows_that_it_crosses() {
+    // Each key has enough rows and thresholds to get an index. Some rows have copies, and some a null.
+    let mut random = Random(4);
+    let mut row = |at: i64| {
+        let mut row = event(["x", "y"][at as usize % 2], random.below(400) + at / 8, at);
+        row[0] = random.below(500).into();
+        row[2] = if at % 50 == 49 { Value::Null } else { row[2].clone() };
+        row
+    };
+    let input = Vec::from_iter((0..600).map(&mut row));
+
+    for query in [
+        "SELECT n FROM {t} l WHERE n > (SELECT avg(n) FROM {t} r)",
+        "SELECT k, n FROM {t} l WHERE (SELECT sum(n) / count(n) FROM {t} r WHERE r.k = l.k) >= n",
+        "SELECT r.k, n FROM {t} l JOIN (SELECT k, avg(n) AS m FROM {t} i GROUP BY k) r ON l.k = r.k AND n < 2 * m - 200",
+    ] {
+        for from in ["a", REPLACED] {
+            let sql = query.replace("{t}", from);
+            let live = run(&sql, Revision::LATEST, paced(&input, 10));
+            let whole = crate::common::run(&sql, Mock::rows(input.clone()));
+
+            let expected = result(&whole, "q", plan(&sql).output());
+            assert!(expected.len() > 100 && result(&live, "q", plan(&sql).output()) == expected, "{sql}");
+            assert!(live.rows("q", CHANGES).len() < 3 * input.len(), "{sql}: {}", live.rows("q", CHANGES).len());
+        }
+    }
+
+    // Every result has the threshold, so every result changes with it.
+    let sql = "SELECT n, m FROM a, (SELECT count(*) AS m FROM a) r WHERE n < m";
+    let results = result(&run(sql, Revision::LATEST, paced(&input, 50)), "q", plan(sql).output());
+    let below = input.iter().filter(|row| row[2].as_i64().is_some_and(|n| n < 600)).count();
+    assert!(results.len() == below && results.iter().all(|row| row[1] == 600.into()));
+}
+
 const SELECTIONS: &str = "median(x) AS a, median(DISTINCT x) AS b, mode(n) AS c, median(n) AS d, \
     mode() WITHIN GROUP (ORDER BY x DESC) AS e, percentile_cont(0.9) WITHIN GROUP (ORDER BY id DESC) AS f, \
     percentile_disc(0) WITHIN GROUP (ORDER BY x::text) AS g, percentile_cont(1) WITHIN GROUP (ORDER BY x) AS h";

@@ -16,6 +16,7 @@ mod range_join;
 mod rank_limit;
 mod retract_windows;
 mod skip_shuffles;
+mod threshold;
 mod weights;
 mod window_key;
 
@@ -31,5 +32,6 @@ pub(super) use push_filters::{filter, join};
 pub use range_join::JoinRange;
 pub(super) use retract_windows::retract_windows;
 pub(super) use skip_shuffles::skip_shuffles;
+pub use threshold::Threshold;
 pub(super) use weights::add_weights;
 pub(super) use window_key::aggregate;

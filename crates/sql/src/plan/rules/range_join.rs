@@ -48,6 +48,17 @@ impl JoinRange {
         (below.is_some() || above.is_some()).then_some(Self { below, above })
     }
 
+    /// Returns a range in which each row's interval is the value of its operand, if `test` is one inequality.
+    pub(super) fn of_points(test: &Expr, left_width: usize) -> Option<Self> {
+        if test.inequalities().len() != 1 {
+            return None;
+        }
+
+        let Self { below, above } = Self::find(std::slice::from_ref(test), left_width)?;
+        let operands = below.or(above);
+        Some(Self { below: operands.clone(), above: operands })
+    }
+
     /// Like [`find`](Self::find), for a step that joins a table. The table is the right side.
     pub fn of_lookup(transform: &Transform, step: usize) -> Option<Self> {
         let Step::Lookup(lookup) = &transform.steps[step] else { return None };
