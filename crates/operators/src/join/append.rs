@@ -8,6 +8,7 @@ use std::sync::Arc;
 use squall::{BoltContext, Collector, Declarer, MapState, Result, SortKey, Tuple, Value, ValueState};
 use squall_sql::physical::PairJoin;
 
+use super::decoded::Decoded;
 use super::page::{Kept, Page};
 use super::sides::{FullPages, LEFT, RIGHT, Sides};
 use crate::builtin::Builtin;
@@ -43,6 +44,7 @@ struct Pairs {
     renewed: Vec<usize>,
     /// The number of stored rows that were tested.
     tested: usize,
+    decoded: Decoded,
 }
 
 impl Pairs {
@@ -66,7 +68,7 @@ impl Pairs {
         for kept in rows.filter(|kept| kept.time >= probe.since) {
             let start = self.values.len();
             append(&mut self.values, before);
-            kept.decode(&mut self.values)?;
+            self.decoded.decode(kept, &mut self.values)?;
             append(&mut self.values, after);
 
             self.tested += 1;

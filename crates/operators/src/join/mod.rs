@@ -1,6 +1,7 @@
 //! The interval join of two streams. A row is kept until the watermark shows that no match can arrive.
 
 mod append;
+mod decoded;
 mod page;
 mod recent;
 mod sides;

@@ -41,7 +41,12 @@ pub(super) struct Kept<'a> {
     values: &'a [u8],
 }
 
-impl Kept<'_> {
+impl<'a> Kept<'a> {
+    /// Returns the row's values in their stored form.
+    pub fn encoded(self) -> &'a [u8] {
+        self.values
+    }
+
     /// Appends the row's values to `row`.
     pub fn decode(self, row: &mut Vec<Value>) -> postcard::Result<()> {
         let mut rest = self.values;
