@@ -125,13 +125,33 @@ pub(super) fn push(result: &mut CompactString, text: &str) -> Eval<()> {
     Ok(())
 }
 
+/// Returns the position of a byte. Most parts of a text are too short to repay a call of `memchr`.
+#[inline]
+fn find_byte(text: &[u8], byte: u8) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    const INLINE_WORDS: usize = 4;
+
+    let mut start = 0;
+    for word in text.as_chunks().0.iter().take(INLINE_WORDS) {
+        // Subtracting 1 borrows first in the first zero byte, which sets its high bit.
+        let difference = u64::from_le_bytes(*word) ^ (ONES * u64::from(byte));
+        let zeros = difference.wrapping_sub(ONES) & !difference & (ONES << 7);
+        if zeros != 0 {
+            return Some(start + zeros.trailing_zeros() as usize / 8);
+        }
+        start += 8;
+    }
+
+    Some(start + memchr::memchr(byte, &text[start..])?)
+}
+
 /// Like [`str::split`] for a separator that is not empty, but several times faster if that is one byte.
 fn split<'a>(text: &'a str, separator: &str) -> impl Iterator<Item = &'a str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
         let text = rest?;
         let end = match separator.as_bytes() {
-            [byte] => memchr::memchr(*byte, text.as_bytes()),
+            [byte] => find_byte(text.as_bytes(), *byte),
             _ => text.find(separator),
         };
         rest = end.map(|end| &text[end + separator.len()..]);
@@ -187,4 +207,25 @@ fn chr(code: i64) -> Eval<CompactString> {
     let character = u32::try_from(code).ok().filter(|&code| code != 0).and_then(char::from_u32);
     let character = character.ok_or_else(|| EvalError::new(format!("{code} is not a valid character code")))?;
     Ok([character].into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_is_found_at_every_position() {
+        for length in 0..45 {
+            // These bytes differ from a slash in one bit, or by one.
+            let plain = Vec::from_iter(b".0\xaf-\x0f".iter().copied().cycle().take(length));
+            assert_eq!(find_byte(&plain, b'/'), None);
+
+            for at in 0..length {
+                let mut text = plain.clone();
+                text[at] = b'/';
+                text[length - 1] = b'/';
+                assert_eq!(find_byte(&text, b'/'), Some(at));
+            }
+        }
+    }
 }
