@@ -7,10 +7,17 @@ use squall::{Collector, StreamHandle, Value};
 use squall_sql::physical::{Accumulator, Aggregate, Aggregation, Item};
 
 use super::distinct::DistinctValues;
+use crate::combine::MAX_GROUPS;
 use crate::keys::Keys;
 use crate::transform::Row;
 use crate::values::Values;
 
+/// The groups may take about this much memory. That bounds the pause at a barrier.
+const MAX_BYTES: usize = 12 << 20;
+/// Each emitted group has a fixed cost. Beyond this many distinct values for each, that cost no longer matters, and a larger
+/// set would only miss the CPU's cache.
+const VALUES_PER_GROUP: usize = 20;
+const MIN_VALUES: usize = 16_384;
 /// Smaller terms cannot add up to the size from which an exact sum scales them.
 const MAX_TERM: f64 = 1e200;
 
@@ -142,16 +149,18 @@ impl Combiner {
         self.rows
     }
 
-    pub fn bytes(&self) -> usize {
-        self.keys.bytes() + self.distinct.bytes() + self.bytes
+    /// Returns `true` if the groups must be emitted now.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.groups() >= MAX_GROUPS
+            || self.keys.bytes() + self.distinct.bytes() + self.bytes >= MAX_BYTES
+            || self.distinct.len() >= MIN_VALUES.max(self.groups() * VALUES_PER_GROUP)
     }
 
     /// Adds a row. Returns `false`, and adds nothing, if the row cannot be combined.
     #[inline]
     pub fn add(&mut self, row: Row<'_>) -> bool {
-        if !self.distinct.accepts(row) {
-            return false;
-        }
+        let Some(values) = self.distinct.read(row) else { return false };
 
         let known = self.keys.len();
         let group = self.keys.number(row.iter_from(0).take(self.key_width));
@@ -171,7 +180,7 @@ impl Combiner {
             self.bytes += state.add(row.get(*column));
         }
 
-        self.distinct.add(group, row);
+        self.distinct.add(group, &values);
         true
     }
 
@@ -194,6 +203,7 @@ impl Combiner {
 
         let mut first_arguments = self.first_arguments.drain(..);
         let mut states = self.states.drain(..);
+        let mut distinct = self.distinct.lists();
         let mut row = Vec::new();
         let mut buffer = Vec::new();
         for (group, counts) in self.counts.chunks_exact(1 + self.counted.len()).enumerate() {
@@ -211,7 +221,7 @@ impl Combiner {
                 for (column, count) in self.counted.iter().zip(&counts[1..]) {
                     row[*column] = Value::Int(*count);
                 }
-                self.distinct.write(group, &mut row);
+                distinct.write(group, &mut row);
             }
 
             out.emit_unanchored(StreamHandle::DEFAULT, Values(row.drain(..).chain([Value::Int(rows)])));

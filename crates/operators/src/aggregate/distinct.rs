@@ -4,17 +4,18 @@
 //! with a bit for every call that has had it.
 
 use std::hash::BuildHasher as _;
+use std::iter::once;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use smallvec::SmallVec;
 use squall::Value;
 use squall_sql::physical::Item;
 
+use crate::keys::Keys;
 use crate::transform::Row;
 
 /// A call has one bit of [`Entry::calls`].
 const MAX_FAMILY: usize = u16::BITS as usize;
-/// Ends a list of entries.
-const NONE: u32 = u32::MAX;
 
 /// Calls whose arguments in one row are equal, except for those that are null.
 struct Family {
@@ -38,24 +39,34 @@ impl Family {
     }
 }
 
-/// A value in a list, which belongs to one group and one family.
+/// The value of each family in one row, with the bits of its calls.
+pub(super) type Found<'a> = SmallVec<[(&'a Value, u16); 4]>;
+
+/// A value in a list, which belongs to one group and one family. It is small, so that more fit the CPU's cache.
+#[derive(Clone, Copy, Default)]
 struct Entry {
-    value: Value,
+    /// An int, or else the value's number in [`DistinctValues::others`].
+    number: i64,
+    is_int: bool,
     list: u32,
-    /// The previous entry of the list.
-    previous: u32,
     calls: u16,
+}
+
+impl Entry {
+    #[inline]
+    fn hash(&self, hasher: &DefaultHashBuilder) -> u64 {
+        hasher.hash_one((self.number, self.list))
+    }
 }
 
 pub(super) struct DistinctValues {
     families: Vec<Family>,
     hasher: DefaultHashBuilder,
-    /// Positions in `entries`, by list and value.
-    index: HashTable<u32>,
-    entries: Vec<Entry>,
-    /// The last entry of each list. A group's lists are adjacent.
-    lasts: Vec<u32>,
-    bytes: usize,
+    entries: HashTable<Entry>,
+    /// The values that are not ints.
+    others: Keys,
+    /// The length of each list. A group's lists are adjacent.
+    lengths: Vec<u32>,
 }
 
 impl DistinctValues {
@@ -79,84 +90,113 @@ impl DistinctValues {
         Self {
             families,
             hasher: DefaultHashBuilder::default(),
-            index: HashTable::new(),
-            entries: Vec::new(),
-            lasts: Vec::new(),
-            bytes: 0,
+            entries: HashTable::new(),
+            others: Keys::default(),
+            lengths: Vec::new(),
         }
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    /// Returns the number of values in all lists.
+    pub fn len(&self) -> usize {
+        self.entries.len()
     }
 
-    /// Returns `false` if a row has a nested value. In a list of values, that could be too deep to send.
+    pub fn bytes(&self) -> usize {
+        self.entries.len() * size_of::<Entry>() + self.others.bytes()
+    }
+
+    /// Returns the values of a row, or `None` if one is nested. In a list of values, that could be too deep to send.
     #[inline]
-    pub fn accepts(&self, row: Row<'_>) -> bool {
-        self.families.iter().all(|family| !matches!(family.read(row).0, Value::List(_) | Value::Map(_)))
+    pub fn read<'a>(&self, row: Row<'a>) -> Option<Found<'a>> {
+        let mut found = Found::new();
+        for family in &self.families {
+            match family.read(row) {
+                (Value::List(_) | Value::Map(_), _) => return None,
+                value => found.push(value),
+            }
+        }
+        Some(found)
     }
 
     /// Adds the values of a row. Groups must first occur in the order of their numbers.
     #[inline]
-    pub fn add(&mut self, group: usize, row: Row<'_>) {
+    pub fn add(&mut self, group: usize, found: &Found<'_>) {
         let first_list = group * self.families.len();
-        if first_list == self.lasts.len() {
-            self.lasts.resize(first_list + self.families.len(), NONE);
+        if first_list == self.lengths.len() {
+            self.lengths.resize(first_list + self.families.len(), 0);
         }
 
-        for (family, list) in self.families.iter().zip(first_list as u32..) {
-            let (value, calls) = family.read(row);
-            if calls == 0 {
-                continue;
-            }
-
-            let hash = self.hasher.hash_one((list, value));
-            let is_match = |at: &u32| {
-                let entry = &self.entries[*at as usize];
-                entry.list == list && entry.value == *value
+        for (&(value, calls), list) in found.iter().zip(first_list as u32..) {
+            let new = match value {
+                Value::Null => continue,
+                Value::Int(number) => Entry { number: *number, is_int: true, list, calls },
+                other => Entry { number: self.others.number(once(other)) as i64, is_int: false, list, calls },
             };
-            if let Some(at) = self.index.find(hash, is_match) {
-                self.entries[*at as usize].calls |= calls;
-                continue;
-            }
 
-            let at = self.entries.len() as u32;
-            let previous = std::mem::replace(&mut self.lasts[list as usize], at);
-            self.entries.push(Entry { value: value.clone(), list, previous, calls });
-            self.bytes += size_of::<Entry>() + value.payload_bytes();
-            self.index.insert_unique(hash, at, |at| {
-                let entry = &self.entries[*at as usize];
-                self.hasher.hash_one((entry.list, &entry.value))
-            });
+            let hash = new.hash(&self.hasher);
+            let is_same = |old: &Entry| old.number == new.number && old.list == list && old.is_int == new.is_int;
+            if let Some(old) = self.entries.find_mut(hash, is_same) {
+                old.calls |= calls;
+            } else {
+                self.entries.insert_unique(hash, new, |entry| entry.hash(&self.hasher));
+                self.lengths[list as usize] += 1;
+            }
         }
     }
 
-    /// Replaces each call's argument in `row` with the list of its values in a group.
-    pub fn write(&self, group: usize, row: &mut [Value]) {
-        let mut entries = Vec::new();
-        let mut values = Vec::new();
-
-        for (family, last) in self.families.iter().zip(&self.lasts[group * self.families.len()..]) {
-            entries.clear();
-            let mut at = *last;
-            while let Some(entry) = self.entries.get(at as usize) {
-                entries.push(entry);
-                at = entry.previous;
-            }
-
-            for (bit, column) in family.arguments.iter().enumerate() {
-                let own = entries.iter().rev().filter(|entry| entry.calls >> bit & 1 == 1);
-                values.extend(own.map(|entry| entry.value.clone()));
-                row[*column] = Value::List(values.drain(..).collect());
-            }
+    /// Returns the values by group.
+    pub fn lists(&self) -> Lists<'_> {
+        let mut starts = vec![0];
+        let mut total = 0;
+        for length in &self.lengths {
+            starts.push(total);
+            total += *length as usize;
         }
+
+        // This counting sort moves each start to the end of its list, which is the start of the next.
+        let mut entries = vec![Entry::default(); total];
+        for entry in &self.entries {
+            let next = &mut starts[entry.list as usize + 1];
+            entries[*next] = *entry;
+            *next += 1;
+        }
+
+        Lists { source: self, starts, entries, buffer: Vec::new() }
     }
 
     /// Removes all values, and keeps the memory.
     pub fn clear(&mut self) {
-        self.index.clear();
         self.entries.clear();
-        self.lasts.clear();
-        self.bytes = 0;
+        self.others.clear();
+        self.lengths.clear();
+    }
+}
+
+/// The entries of all groups, sorted by their lists.
+pub(super) struct Lists<'a> {
+    source: &'a DistinctValues,
+    /// The start of each list in `entries`, followed by the end of the last.
+    starts: Vec<usize>,
+    entries: Vec<Entry>,
+    buffer: Vec<Entry>,
+}
+
+impl Lists<'_> {
+    /// Replaces each call's argument in `row` with the list of its values in a group.
+    pub fn write(&mut self, group: usize, row: &mut [Value]) {
+        let DistinctValues { families, others, .. } = self.source;
+        let value = |entry: Entry| {
+            if entry.is_int { Value::Int(entry.number) } else { others.get(entry.number as usize)[0].clone() }
+        };
+
+        for (family, list) in families.iter().zip(group * families.len()..) {
+            let entries = &self.entries[self.starts[list]..self.starts[list + 1]];
+
+            for (bit, column) in family.arguments.iter().enumerate() {
+                // A list whose length is known is built in place.
+                self.buffer.extend(entries.iter().filter(|entry| entry.calls >> bit & 1 == 1));
+                row[*column] = Value::List(self.buffer.drain(..).map(value).collect());
+            }
+        }
     }
 }

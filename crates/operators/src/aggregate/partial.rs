@@ -13,12 +13,9 @@ use squall_types::{ComponentId, StreamId};
 use super::combiner::Combiner;
 use crate::builtin::Builtin;
 use crate::changes::Pace;
-use crate::combine::MAX_GROUPS;
 use crate::setup::Planned;
 use crate::transform::Transformer;
 
-/// The bolt emits early when its groups take about this much memory. That bounds the pause at a barrier.
-const MAX_BYTES: usize = 16 << 20;
 /// If a flush of at least this many rows does not halve their number, combining costs more than it saves.
 const MIN_SAMPLE: usize = 1_024;
 /// The bolt then passes on this many rows for each row of that flush, before it tries again.
@@ -96,7 +93,7 @@ impl Builtin for PartialBolt {
             }
         }
 
-        if self.combiner.groups() >= MAX_GROUPS || self.combiner.bytes() >= MAX_BYTES {
+        if self.combiner.is_full() {
             self.emit_groups(out);
         }
         Ok(())
