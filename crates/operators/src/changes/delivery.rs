@@ -3,8 +3,8 @@
 //! The bolt emits the net change just before each barrier. A key then has at most one removed and one added row, whatever
 //! the order in which they arrived. In a topology without barriers no such moment exists, so the bolt stores each key's rows.
 //!
-//! If a barrier is delayed, as by a source's snapshot, the changes move to the state store. The barrier then takes them
-//! out in pieces.
+//! If the changes outgrow their memory, as during a source's snapshot, they move to the state store. The barrier takes
+//! them out of either place in pieces.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use squall::{
     BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
     Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
+use squall_state::IndexMemory;
 
 use super::WEIGHT;
 use super::batch::split_weight;
@@ -28,12 +29,14 @@ pub const OP: &str = "squall.op";
 /// The field that holds the previous values of an updated row of [`Delivery::Log`], as a list.
 pub const BEFORE: &str = "squall.before";
 
-/// The bolt asks for a checkpoint when it holds the changes of this many keys.
+/// The bolt asks for a checkpoint when it holds the changes of this many keys, or begins to borrow memory.
 const MANY_KEYS: usize = 100_000;
-/// It moves its changes to the state store when they have this many keys, or their rows take this many bytes.
-const MAX_KEYS: usize = 2 * MANY_KEYS;
-const MAX_BYTES: usize = 32 << 20;
-/// It emits about this many bytes of stored changes at a time.
+/// It may always hold this many bytes of changes.
+const OWN_BYTES: usize = 32 << 20;
+/// It borrows more from the state's budget, in steps and up to a limit, because the store costs several times as much CPU.
+const BORROW_STEP: usize = 4 << 20;
+const MAX_BORROWED: usize = 128 << 20;
+/// It emits about this many bytes of changes at a time.
 const EMIT_BYTES: usize = 1 << 20;
 
 const NO_KEY: &str = "a result without key columns has no keyed state";
@@ -124,6 +127,10 @@ struct DeliveryBolt {
     only: Weighted,
     /// The changes that have not been emitted.
     pending: Pending,
+    /// The number of its keys that the current barrier has emitted. No row arrives until it has emitted all.
+    emitted: usize,
+    /// The memory of `pending` beyond [`OWN_BYTES`].
+    borrowed: Vec<IndexMemory>,
     /// The key groups that have changes in the state store. There are none after a barrier.
     spilled: BTreeSet<u16>,
     /// The progress in emitting the first of those groups.
@@ -131,6 +138,10 @@ struct DeliveryBolt {
 }
 
 impl DeliveryBolt {
+    fn waits_for_barriers(&self) -> bool {
+        self.has_barriers && self.delivery != Delivery::Final
+    }
+
     fn emit(&self, before: Option<&[Value]>, after: Option<&[Value]>, out: &mut Collector<'_>) {
         let mut emit = |row: &[Value], added: &[Value]| out.emit(Concatenated(row, added));
         let Some(row) = after.or(before).filter(|_| before != after) else { return };
@@ -152,7 +163,7 @@ impl DeliveryBolt {
             return Ok(());
         }
         let pending = std::mem::take(&mut self.pending);
-        for (group, key, changes) in pending.iter() {
+        for (group, key, changes) in pending.iter(0..pending.keys()) {
             if is_final || (self.has_key && !self.has_barriers) {
                 out.set_key_group(group);
                 self.store(key, changes, out)?;
@@ -160,8 +171,59 @@ impl DeliveryBolt {
                 self.emit_net(changes, out);
             }
         }
-        self.pending = pending.cleared();
+        self.recycle(pending);
         Ok(())
+    }
+
+    /// Emits some of the pending changes at a barrier, and asks for another flush if more remain.
+    fn emit_pending(&mut self, out: &mut Collector<'_>) {
+        let keys = self.pending.keys();
+        if keys == 0 {
+            return;
+        }
+
+        let end = keys.min(self.emitted + 1 + EMIT_BYTES / self.pending.bytes().div_ceil(keys));
+        for (_, _, changes) in self.pending.iter(self.emitted..end) {
+            self.emit_net(changes, out);
+        }
+        self.emitted = end;
+
+        if end < keys {
+            out.flush_again();
+        } else {
+            let pending = std::mem::take(&mut self.pending);
+            self.recycle(pending);
+        }
+    }
+
+    /// Reuses the memory of changes that have been emitted or stored, unless some of it is borrowed.
+    fn recycle(&mut self, pending: Pending) {
+        if self.borrowed.is_empty() {
+            self.pending = pending.cleared();
+        }
+        self.borrowed.clear();
+        self.emitted = 0;
+    }
+
+    /// Returns `true` if the pending changes may stay in memory.
+    #[inline]
+    fn make_room(&mut self, out: &mut Collector<'_>) -> bool {
+        while self.pending.bytes() >= OWN_BYTES + self.borrowed.len() * BORROW_STEP {
+            // Once the store has some changes, it gets all of them anyway.
+            if !self.spilled.is_empty() || self.borrowed.len() * BORROW_STEP >= MAX_BORROWED {
+                return false;
+            }
+
+            let mut memory = IndexMemory::new(out);
+            if !memory.grow(BORROW_STEP) {
+                return false;
+            }
+            if self.borrowed.is_empty() {
+                out.request_checkpoint(std::time::Duration::ZERO);
+            }
+            self.borrowed.push(memory);
+        }
+        true
     }
 
     /// Emits the net change of one key between two barriers.
@@ -180,13 +242,13 @@ impl DeliveryBolt {
         let (state, _) = self.state.ok_or(NO_KEY)?;
         let pending = std::mem::take(&mut self.pending);
 
-        for (group, key, changes) in pending.iter() {
+        for (group, key, changes) in pending.iter(0..pending.keys()) {
             out.set_key_group(group);
             let rows = state.get_or_insert_with(out, key, Vec::new)?;
             changes.for_each(|(row, weight)| add(rows, row, weight));
             self.spilled.insert(group.get());
         }
-        self.pending = pending.cleared();
+        self.recycle(pending);
         Ok(())
     }
 
@@ -266,6 +328,8 @@ impl Builtin for DeliveryBolt {
             state,
             only: Vec::new(),
             pending: Pending::default(),
+            emitted: 0,
+            borrowed: Vec::new(),
             spilled: BTreeSet::new(),
             drain: Drain::default(),
         })
@@ -278,19 +342,24 @@ impl Builtin for DeliveryBolt {
         if keys < MANY_KEYS && self.pending.keys() == MANY_KEYS {
             out.request_checkpoint(std::time::Duration::ZERO);
         }
-        let is_full = self.pending.keys() >= MAX_KEYS || self.pending.bytes >= MAX_BYTES;
-        if is_full && self.has_barriers && self.delivery != Delivery::Final && self.state.is_some() {
+
+        if self.waits_for_barriers() && self.state.is_some() && !self.make_room(out) {
             self.spill(out)?;
         }
         Ok(())
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        if out.is_at_barrier() && !self.spilled.is_empty() {
-            return self.emit_spilled(out);
+        if !self.waits_for_barriers() {
+            return self.deliver(out);
         }
-        let waits = self.has_barriers && self.delivery != Delivery::Final && !out.is_at_barrier();
-        if waits { Ok(()) } else { self.deliver(out) }
+
+        if out.is_at_barrier() && self.spilled.is_empty() {
+            self.emit_pending(out);
+        } else if out.is_at_barrier() {
+            self.emit_spilled(out)?;
+        }
+        Ok(())
     }
 
     /// All changes precede the end of input, and a reader may finish its output there.

@@ -1,6 +1,7 @@
 //! The net changes of each key since they were last delivered.
 
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
+use std::ops::Range;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
@@ -39,13 +40,18 @@ pub(super) struct Pending {
     /// The starts of the rows in `values` that have cancelled out.
     free: Vec<usize>,
     /// The memory of the other rows.
-    pub bytes: usize,
+    bytes: usize,
 }
 
 impl Pending {
     /// Returns the number of keys, including those whose changes have cancelled out.
     pub fn keys(&self) -> usize {
         self.keys.len()
+    }
+
+    /// Returns the approximate memory of the keys and the rows.
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.keys.len() * size_of::<Key>() + size_of_val(&*self.key_values)
     }
 
     /// Adds a change to the key that `columns` of its row form.
@@ -86,11 +92,12 @@ impl Pending {
         }
     }
 
-    /// Returns each key that has changes, with its rows and their weights, oldest first.
+    /// Returns each key among these positions that has changes, with its rows and their weights, oldest first.
     pub fn iter(
         &self,
+        positions: Range<usize>,
     ) -> impl Iterator<Item = (KeyGroup, &[Value], impl DoubleEndedIterator<Item = (&[Value], i64)> + Clone)> {
-        self.keys.iter().enumerate().filter(|(_, key)| !key.rows.is_empty()).map(|(at, key)| {
+        positions.map(|at| (at, &self.keys[at])).filter(|(_, key)| !key.rows.is_empty()).map(|(at, key)| {
             let rows = key.rows.iter().map(|(start, weight)| (&self.values[*start..][..self.width], *weight));
             (key.group, &self.key_values[at * self.key_width..][..self.key_width], rows)
         })

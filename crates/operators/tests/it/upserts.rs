@@ -1,5 +1,6 @@
 //! The bolts that turn a source's upserts and deletions into changes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall::testing::{CapturedRow, CompleteOptions, Completed, Mock, complete_topology};
@@ -123,7 +124,25 @@ fn changes_that_exceed_memory_are_delivered_as_their_net_effect() {
     let versions = ["a", "b", "c"].map(|letter| Value::from(letter.repeat(1 << 20)));
     let upserts = versions.iter().flat_map(|text| (0..40).map(move |key| change(key, text.clone(), Change::Upsert)));
     let changes = Vec::from_iter(upserts.chain((1..39).map(|key| change(key, Value::Null, Change::Delete))));
+
+    let expected = [0, 39].map(|key| vec![Value::Int(key), versions[2].clone(), false.into()]);
+
+    let mut rows = deliver_after_a_barrier(&changes, "1MiB");
+    rows.sort();
+    assert!(rows == expected, "{} rows", rows.len());
+
+    // These budgets lend the delivery too little and enough. It then asks for checkpoints, which have some of the versions.
+    for memory in ["16MiB", "4GiB"] {
+        let upserts = deliver_after_a_barrier(&changes, memory).into_iter().map(|row| (row[0].as_i64(), row));
+        let table = BTreeMap::from_iter(upserts).into_values().filter(|row| row[2] == false.into());
+        assert!(table.eq(expected.clone()), "{memory}");
+    }
+}
+
+/// Returns the upserts for changes that a checkpoint follows.
+fn deliver_after_a_barrier(changes: &[Vec<Value>], memory: &str) -> Vec<Vec<Value>> {
     let mut builder = TopologyBuilder::new("test");
+    builder.config(squall::STATE_MEMORY_SETTING, memory);
     builder.checkpoints(Checkpoints::new(Duration::from_secs(3_600))).spout("in", || Input);
     let table = UpsertTable::new("t", vec!["k".into(), "n".into()], vec![0]);
     add_upsert_router(&mut builder, "route", "in", std::slice::from_ref(&table));
@@ -131,10 +150,10 @@ fn changes_that_exceed_memory_are_delivered_as_their_net_effect() {
     let (inputs, columns) =
         ([("t".to_owned(), CHANGES.to_owned())], [Column::new("k", DataType::Int), Column::new("n", DataType::Text)]);
     let _ = add_delivery(&mut builder, "net", &inputs, (&columns[..], Some(&[0][..])), Delivery::Upserts);
-    let done = complete_topology(builder, CompleteOptions::new().mock("in", Mock::rows(changes))).expect("it runs");
-    let mut rows = crate::common::rows(&done, "net");
-    rows.sort();
-    assert!(rows == [0, 39].map(|key| vec![Value::Int(key), versions[2].clone(), false.into()]), "{} rows", rows.len());
+
+    let input = Mock::rows(changes.to_vec()).wait(Duration::from_secs(4_000));
+    let done = complete_topology(builder, CompleteOptions::new().mock("in", input)).expect("it runs");
+    crate::common::rows(&done, "net")
 }
 
 #[test]
