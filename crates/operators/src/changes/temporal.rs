@@ -1,7 +1,6 @@
 //! `FOR SYSTEM_TIME AS OF`: joins each left row with the newest right row of its key that is not after it.
 
 use std::iter::repeat_n;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use squall::{
@@ -129,27 +128,29 @@ impl Builtin for TemporalBolt {
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let (state, time) = (self.state, timer.at().micros() - 1);
         let key = state.timers.key(timer).ok_or("unknown timer")?;
-        let version = state.versions.scan(out, key, SortKey::new().int(-time).., 1)?.pop();
+
+        // After a pause, rows from the watermark's floor on can still come. They need the first of these versions.
+        let oldest = out.watermark_floor().map_or(time, |floor| floor.micros().min(time));
+        let old = state.versions.scan(out, key, SortKey::new().int(oldest.saturating_neg()).., usize::MAX)?;
+        let later =
+            if oldest < time { state.versions.scan(out, key, SortKey::new().int(-time).., 1)? } else { Vec::new() };
+        let version = later.first().or(old.first()).map(|(_, version)| version.as_slice());
+
         for (sort, copies) in
             state.waiting.scan(out, key, SortKey::new().int(time)..SortKey::new().int(time + 1), usize::MAX)?
         {
             let mut reader = sort.reader();
             reader.int();
             let row: Vec<_> = std::iter::from_fn(|| reader.value()).collect();
-            self.emit(&row, version.as_ref().map(|(_, version)| version.as_slice()), copies, out);
+            self.emit(&row, version, copies, out);
             state.waiting.remove(out, key, &sort)?;
         }
-        // After a pause, rows from the watermark's floor on can still come.
-        let oldest = out.watermark_floor().map_or(time, |floor| floor.micros().min(time));
-        if let Some((needed, row)) =
-            state.versions.scan(out, key, SortKey::new().int(oldest.saturating_neg()).., 1)?.pop()
-        {
-            // A deletion has the same effect as no version.
-            let is_deletion = self.join.is_table && row.last() != Some(&Value::Bool(true));
-            let first = if is_deletion { Included(needed) } else { Excluded(needed) };
-            for (sort, _) in state.versions.scan(out, key, (first, Unbounded), usize::MAX)? {
-                state.versions.remove(out, key, &sort)?;
-            }
+
+        // A deletion has the same effect as no version.
+        let is_deletion = |row: &[Value]| self.join.is_table && row.last() != Some(&Value::Bool(true));
+        let needed = usize::from(old.first().is_some_and(|(_, row)| !is_deletion(row)));
+        for (sort, _) in &old[needed..] {
+            state.versions.remove(out, key, sort)?;
         }
         Ok(())
     }
