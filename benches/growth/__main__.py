@@ -60,7 +60,8 @@ def arguments(name: str, has_state: bool, rows: int, file: Path, folder: Path) -
     output = "json" if reads_each_row else "debezium-json"
     pipeline = folder / "live.toml"
     pipeline.write_text(LIVE_PIPELINE.format(sql=json.dumps(sql), format=output, inputs=inputs_of(sql)))
-    return ["run", pipeline, f"--param=input={file}", *(["--state", folder / "state"] if has_state else [])]
+    state = [f"--state={folder / 'state'}"] if has_state else []
+    return ["run", pipeline, f"--param=input={file}", *state]
 
 
 def run(options: Options, name: str, has_state: bool, rows: int, keys: int) -> process.Cost:
