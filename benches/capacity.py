@@ -106,7 +106,7 @@ def barrier(squall: Path, folder: Path) -> Rows:
                 "name": name,
                 "slots": senders + 1,
                 "checkpoints": {},
-                "spout": source("in", parallelism=senders),
+                "spout": source("in/*", parallelism=senders),
                 "bolt": {"slow": {**bolt, "parallelism": 1}},
                 "sink": {"out": {"type": "file", "input": "slow", "path": f"{name}.jsonl", "shared": True}},
             }
@@ -126,7 +126,7 @@ def barrier(squall: Path, folder: Path) -> Rows:
 
 def wide(squall: Path, folder: Path) -> Rows:
     expected = write_input(folder / "in", WIDE_WORKERS, WIDE_ROWS_PER_FILE)
-    pipeline = {**counting("wide", source("in")), "parallelism": WIDE_WORKERS, "slots": WIDE_WORKERS}
+    pipeline = {**counting("wide", source("in/*")), "parallelism": WIDE_WORKERS, "slots": WIDE_WORKERS}
 
     with cluster.start(squall, folder, workers=WIDE_WORKERS) as running:
         running.call("submit", write_pipeline(pipeline, folder), "--wait")
@@ -166,13 +166,11 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS), help="default: all")
     options = parse(parser)
 
-    rows = []
     for name in options.only:
         # /tmp may be in memory, where writes are not counted.
         with tempfile.TemporaryDirectory(dir="/var/tmp") as temporary:
             Path(temporary).chmod(0o777)
-            rows += MEASUREMENTS[name](options.squall, Path(temporary))
-    print_table(["Measurement", "Result"], rows)
+            print_table(["Measurement", "Result"], MEASUREMENTS[name](options.squall, Path(temporary)))
 
 
 if __name__ == "__main__":

@@ -184,6 +184,11 @@ impl Pipeline {
         &self.top.name
     }
 
+    /// Returns the topology's number of key groups.
+    pub fn key_groups(&self) -> u16 {
+        self.top.key_groups.unwrap_or(squall_types::topology::Topology::DEFAULT_KEY_GROUPS)
+    }
+
     /// Returns `true` if the topology takes checkpoints on a cluster or with a state directory.
     pub fn has_checkpoints(&self) -> bool {
         match &self.checkpoints {

@@ -50,7 +50,7 @@ pub enum BucketCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Allow deleting the unused files from before a `masters restore` or `masters recover`
+    /// Allow deleting the unused files from before a `masters recover`, or the restore of a backup without --full
     Prune,
 }
 
@@ -223,7 +223,7 @@ impl View for Described {
         for usage in topologies {
             table.row([usage.topology.clone(), usage.files.to_string(), size(usage.bytes)]);
         }
-        text += &format!("\n{}", table.text("no files"));
+        text += &format!("\n{}", table.text(if *listed { "no files" } else { "the files are unknown until the leader has listed them" }));
 
         let protected: u64 = topologies.iter().map(|usage| usage.protected_bytes).sum();
         if protected > 0 {

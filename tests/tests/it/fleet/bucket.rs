@@ -161,6 +161,18 @@ fn a_full_backup_holds_the_files_of_the_bucket_and_a_kill_frees_them() {
     with_key(&site, "masters bucket set s3://squall/other", S3::SECRET_ACCESS_KEY).expect(1, "texts");
 
     site.run("kill texts --wait").expect(0, "");
+    site.write("regrouped.toml", &format!("key_groups = 4096\n{TEXTS}"));
+    site.run("apply regrouped.toml --resume").expect(2, "key_groups = 1024");
+
+    // A removal must not hide that an object is damaged.
+    let damaged = files(&s3).remove(0);
+    s3.put(&format!("state/{damaged}"), "cut");
+    site.run("masters bucket remove").expect(0, "copying");
+    site.until("status", |it| mentions(it, "deleted or changed"));
+    site.until("masters bucket", |it| mentions(it, "remove --force"));
+    s3.delete(&format!("state/{damaged}"));
+    set_bucket(&site, &s3.endpoint());
+
     site.run("checkpoints texts --killed --delete").expect(0, "");
     wait_for("an empty bucket", || {
         Some(files(&s3)).filter(|keys| !keys.is_empty()).map_or(Ok(()), |keys| Err(keys.join(" ")))

@@ -156,6 +156,16 @@ impl File {
 
     /// Makes a new pipeline start from a savepoint.
     pub(super) fn attach_savepoint(&mut self, savepoint: LastSavepoint) -> Result<(), CliError> {
+        let saved = savepoint.manifest.key_groups();
+        let asked = self.pipeline.key_groups();
+        if saved != asked {
+            return Err(CliError::Unusable {
+                code: squall_types::codes::CHECKPOINT_INCOMPATIBLE,
+                what: format!("the checkpoint has {saved} key groups, but {} has {asked}", self.name),
+                next: format!("set `key_groups = {saved}`, or give up the state with --start-empty"),
+            });
+        }
+
         let bytes = savepoint.file.metadata().map_err(unreadable(&savepoint.file))?.len();
 
         for number in 0..bytes.div_ceil(PIECE_BYTES) {

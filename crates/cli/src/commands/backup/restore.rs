@@ -105,7 +105,8 @@ impl Backup {
         if let Some(bucket) = backup.state.bucket().filter(|_| !keeps_bucket) {
             let url = &bucket.settings.url;
             views::warn(&[format!(
-                "the backup's cluster used the bucket {url}; the new one has none, unless you pass --bucket"
+                "the backup's cluster used the bucket {url}; its files are restored to the masters, and its folder \
+                 there can be deleted once that cluster is gone"
             )]);
             backup.state.discard_bucket();
         }

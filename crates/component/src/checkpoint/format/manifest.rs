@@ -210,6 +210,11 @@ impl Manifest {
         Self::decode(&record.map(|(_, json)| json).unwrap_or_default())
     }
 
+    /// Returns the number of key groups, which a topology must have to restore the checkpoint.
+    pub const fn key_groups(&self) -> u16 {
+        self.key_groups
+    }
+
     /// Returns the checkpoint's size before compression.
     pub fn bytes(&self) -> u64 {
         self.tasks.iter().map(TaskEntry::bytes).fold(0, u64::saturating_add)

@@ -44,7 +44,10 @@ impl BucketService {
         }
 
         let access = BucketAccess { url: url.clone(), endpoint: given(endpoint), region: given(region), key };
-        Client::new(&self.0, &access).map_err(|error| Fault::field("settings", error))
+        Client::new(&self.0, &access).map_err(|error| {
+            let next_step = "give the URL as s3://BUCKET/PREFIX, --endpoint as https://HOST, and a region such as eu-west-1";
+            Fault::new(tonic::Code::InvalidArgument, codes::BUCKET_CHANGE_REFUSED, error, next_step)
+        })
     }
 
     async fn decide(&self, meta: ProposalMeta, command: BucketCommand) -> Answer<v1::Applied> {
@@ -74,7 +77,7 @@ impl BucketService {
             removing: bucket.removing_since.is_some(),
             listed: inventory.is_listed(),
             topologies: inventory.usage(|epoch| !bucket.may_delete(epoch, state.epoch())),
-            problem: inventory.problem().unwrap_or_default().to_owned(),
+            problem: inventory.problem().map(str::to_owned).or_else(|| inventory.loss()).unwrap_or_default(),
         }
     }
 

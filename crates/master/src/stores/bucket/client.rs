@@ -25,6 +25,8 @@ pub(crate) struct LastClient(Mutex<Option<(BucketSettings, Client)>>);
 #[derive(Clone)]
 pub(crate) struct Client {
     url: String,
+    /// The endpoint, for messages.
+    service: String,
     s3: Arc<dyn S3>,
     bucket: Arc<dyn s3::Bucket>,
 }
@@ -43,7 +45,8 @@ pub(super) fn failed(url: &str, cause: impl std::fmt::Display) -> Fault {
 impl Client {
     /// Checks the settings, and contacts nothing.
     pub(crate) fn new(core: &Core, access: &BucketAccess) -> Result<Self, S3Error> {
-        Ok(Self { url: access.url.clone(), s3: core.env.s3.clone(), bucket: core.env.s3.open(access)? })
+        let service = access.endpoint.clone().unwrap_or_else(|| "Amazon S3".to_owned());
+        Ok(Self { url: access.url.clone(), service, s3: core.env.s3.clone(), bucket: core.env.s3.open(access)? })
     }
 
     /// Returns the client of the cluster's bucket.
@@ -75,29 +78,30 @@ impl Client {
         &self.url
     }
 
-    async fn ask<T>(&self, reply: Reply<T>) -> Answer<T> {
-        s3::within(TIMEOUT, reply).await.map_err(|error| failed(&self.url, error))
+    async fn ask<T>(&self, action: &str, reply: Reply<T>) -> Answer<T> {
+        let result = s3::within(TIMEOUT, reply).await;
+        result.map_err(|error| failed(&self.url, format!("{action} at {} failed: {error}", self.service)))
     }
 
     pub(super) async fn sign(&self, verb: Verb, key: String) -> Answer<String> {
-        self.ask(self.bucket.sign(verb, key)).await
+        self.ask("signing a request", self.bucket.sign(verb, key)).await
     }
 
     pub(super) async fn get(&self, key: String, range: Option<Range<u64>>) -> Answer<Option<Bytes>> {
         let url = self.sign(Verb::Get, key).await?;
-        self.ask(self.s3.get(url, range)).await
+        self.ask("reading", self.s3.get(url, range)).await
     }
 
     pub(super) async fn put(&self, key: String, data: Bytes) -> Answer<()> {
         let url = self.sign(Verb::Put, key).await?;
-        self.ask(self.s3.put(url, data)).await
+        self.ask("writing", self.s3.put(url, data)).await
     }
 
     pub(super) async fn list(&self, prefix: String, page: Option<String>) -> Answer<Page> {
-        self.ask(self.bucket.list(prefix, page)).await
+        self.ask("listing", self.bucket.list(prefix, page)).await
     }
 
     pub(super) async fn delete(&self, key: String) -> Answer<()> {
-        self.ask(self.bucket.delete(key)).await
+        self.ask("deleting", self.bucket.delete(key)).await
     }
 }

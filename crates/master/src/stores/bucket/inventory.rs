@@ -18,11 +18,24 @@ use crate::health::issues::amber;
 const LISTING_LAG: Duration = Duration::from_secs(30);
 /// A problem is reported once it has lasted this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(10);
+/// The loss of a running topology's file is reported for this long. Even an idle one uploads its state again sooner.
+const REPAIRED_AFTER: Duration = Duration::from_secs(10 * 60);
 
 struct Entry {
     bytes: u64,
+    /// Whether it was confirmed or listed twice. Otherwise the previous leader may have been deleting it.
+    is_certain: bool,
     /// The time at which this leader has confirmed the upload.
     confirmed_at: Option<Instant>,
+}
+
+/// The kind of topology that may need an object.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum User {
+    /// It uploads its state again if it misses a file.
+    Running,
+    /// It has only its checkpoint.
+    Stopped,
 }
 
 /// The files in the bucket. Each term begins with an empty one.
@@ -34,6 +47,9 @@ pub(crate) struct Inventory {
     objects: BTreeMap<Object, Entry>,
     /// The objects that wait for their deletion. They are no longer in `objects`.
     discarded: BTreeSet<Object>,
+    /// The objects that someone else has deleted or changed, with their right sizes and the times of their discovery.
+    /// They are not in `objects`, so their topologies upload their state again.
+    lost: BTreeMap<Object, (u64, Instant)>,
     /// The time since which maintenance has failed, and its latest error.
     problem: Option<(Instant, String)>,
 }
@@ -67,18 +83,48 @@ impl Inventory {
 
     pub(super) fn confirm(&mut self, object: Object, bytes: u64, now: Instant) {
         self.discarded.remove(&object);
-        self.objects.insert(object, Entry { bytes, confirmed_at: Some(now) });
+        self.lost.remove(&object);
+        self.objects.insert(object, Entry { bytes, is_certain: true, confirmed_at: Some(now) });
     }
 
     /// Replaces the objects with those of a complete listing, and the ones that it may have missed.
     pub(super) fn replace(&mut self, listed: Vec<(Object, u64)>, began: Instant) {
-        self.objects.retain(|_, entry| entry.confirmed_at.is_some_and(|at| at + LISTING_LAG >= began));
+        let mut listed = BTreeMap::from_iter(listed);
+        listed.retain(|object, _| !self.discarded.contains(object));
+
+        for (object, entry) in std::mem::take(&mut self.objects) {
+            let found = listed.get(&object).copied();
+            let is_recent = entry.confirmed_at.is_some_and(|at| at + LISTING_LAG >= began);
+            if found == Some(entry.bytes) || (found.is_none() && is_recent) {
+                self.objects.insert(object, Entry { is_certain: true, ..entry });
+            } else if entry.is_certain {
+                self.lost.insert(object, (entry.bytes, began));
+            }
+        }
+
         for (object, bytes) in listed {
-            if !self.discarded.contains(&object) {
-                self.objects.entry(object).or_insert(Entry { bytes, confirmed_at: None });
+            if self.lost.get(&object).is_none_or(|(expected, _)| *expected == bytes) {
+                self.lost.remove(&object);
+                self.objects.entry(object).or_insert(Entry { bytes, is_certain: false, confirmed_at: None });
             }
         }
         self.is_listed = true;
+    }
+
+    /// Forgets the losses that no longer matter. `user` returns the kind of topology that needs an object's lineage.
+    pub(super) fn forget_losses(&mut self, now: Instant, user: impl Fn(&Object) -> Option<User>) {
+        self.lost.retain(|object, (_, found_at)| match user(object) {
+            Some(User::Running) => now < *found_at + REPAIRED_AFTER,
+            Some(User::Stopped) => true,
+            None => false,
+        });
+    }
+
+    /// Describes the objects that someone else has deleted or changed, if there are any.
+    pub(crate) fn loss(&self) -> Option<String> {
+        let Object { topology, name, .. } = self.lost.keys().next()?;
+        let count = self.lost.len();
+        Some(format!("{count} checkpoint file(s) in the bucket were deleted or changed, such as {topology}/{name}"))
     }
 
     /// Iterates over a lineage's objects in the order of their names, from the name `from` on.
@@ -141,8 +187,14 @@ impl Inventory {
         self.problem.as_ref().map(|(_, cause)| cause.as_str())
     }
 
-    /// Returns a health issue if maintenance keeps failing.
+    /// Returns a health issue if files are lost, or maintenance keeps failing.
     pub(crate) fn issue(&self, now: Instant) -> Option<v1::Concern> {
+        if let Some(cause) = self.loss() {
+            let next_step = "remove any rule that expires the objects, and put them back if you can; running topologies \
+                             upload their state again, so do not restart them meanwhile";
+            return Some(amber("bucket".to_owned(), codes::BUCKET_FAILED, cause, next_step));
+        }
+
         let (_, cause) = self.problem.as_ref().filter(|(since, _)| now >= *since + REPORTED_AFTER)?;
         let next_step =
             "check the service, and see `squall masters bucket`; checkpoints with large files may wait meanwhile";
@@ -174,6 +226,28 @@ mod tests {
 
         assert_eq!(Vec::from_iter(inventory.objects(&topology("a"), 1, "")), [&recent, &orphan]);
         assert_eq!(inventory.discarded(10), [discarded]);
+    }
+
+    #[test]
+    fn an_object_that_someone_deletes_or_cuts_is_lost_until_it_returns() {
+        let start = Instant::now();
+        let began = start + 2 * LISTING_LAG;
+        let [deleted, cut] = [1, 2].map(|number| object("a", 1, number));
+        let mut inventory = Inventory::default();
+        inventory.confirm(deleted.clone(), 10, start);
+        inventory.confirm(cut.clone(), 10, began);
+
+        for _ in 0..2 {
+            inventory.replace(vec![(cut.clone(), 5)], began);
+            assert!(inventory.is_empty() && inventory.issue(began).unwrap().cause.starts_with("2 checkpoint"));
+        }
+
+        inventory.replace(vec![(cut.clone(), 10)], began);
+        inventory.forget_losses(began + REPAIRED_AFTER, |_| Some(User::Stopped));
+        assert!(inventory.contains(&cut) && inventory.loss().unwrap().contains(&deleted.name));
+
+        inventory.forget_losses(began + REPAIRED_AFTER, |_| Some(User::Running));
+        assert_eq!(inventory.issue(began), None);
     }
 
     #[test]

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use squall_control::State;
 use squall_control::registry::{Bucket, BucketSettings};
 use squall_types::cluster::Revision;
 use squall_types::lock;
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::inventory::Inventory;
+use super::inventory::{Inventory, User};
 use super::keys::{self, Object};
 use super::removal;
 use crate::api::fault::Answer;
@@ -70,8 +71,10 @@ async fn round(core: &Core, bucket: &Bucket, listed: &mut Option<Listed>) -> Ans
 
     let began = Instant::now();
     let (is_listed, is_empty) = {
+        let state = core.read();
         let mut inventory = lock(&core.bucket_files);
-        (inventory.of(bucket.since).is_listed(), inventory.is_empty())
+        inventory.of(bucket.since).forget_losses(began, |object| user_of(&state, object));
+        (inventory.is_listed(), inventory.is_empty() && inventory.loss().is_none())
     };
     if !is_listed || !listed.as_ref().is_some_and(|listed| listed.is_current(bucket, is_empty, began)) {
         let objects = list(core, &client).await?;
@@ -88,6 +91,13 @@ async fn round(core: &Core, bucket: &Bucket, listed: &mut Option<Listed>) -> Ans
         Some(since) => removal::copy_and_forget(core, bucket, since, &client).await,
         None => deleted,
     }
+}
+
+fn user_of(state: &State, object: &Object) -> Option<User> {
+    if state.lineage_of(&object.topology) == Some(object.lineage) {
+        return Some(User::Running);
+    }
+    state.needs_lineage(&object.topology, object.lineage).then_some(User::Stopped)
 }
 
 /// Lists all files of this and earlier epochs. Fails unless the listing is complete.

@@ -9,7 +9,7 @@ use squall_proto::internal::file_operation::Kind;
 use squall_types::cluster::{Revision, TopologyName};
 use squall_types::lock;
 
-use super::client::Client;
+use super::client::{Client, failed};
 use super::keys::{self, Object};
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
@@ -40,6 +40,12 @@ pub(super) async fn copy_and_forget(core: &Core, bucket: &Bucket, since: Revisio
             }
             copied.push(object);
         }
+    }
+
+    // An object that is put back after the removal would not be found.
+    if let Some(loss) = lock(&core.bucket_files).loss() {
+        let cause = format!("{loss}; put them back, or give them up with `squall masters bucket remove --force`");
+        return Err(failed(client.url(), cause));
     }
 
     core.decide(core.own(), RegistryCommand::Bucket(BucketCommand::EndRemoval(since)).into()).await?;
