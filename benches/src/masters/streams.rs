@@ -206,7 +206,7 @@ impl Worker {
             name: worker(number),
             incarnation: 1,
             zone: format!("zone-{}", number % 3),
-            address: format!("worker-{number:04}:7500"),
+            address: address(number, 7_500),
             slots: load.slots,
             capacity: Some(Resources { cpu_percent: 800, memory_mib: 16_384 }),
             ..Hello::default()
@@ -330,11 +330,16 @@ impl Worker {
             assignment_version: slot.assignment_version,
             incarnation: 1,
             state: SlotState::Running.into(),
-            address: format!("worker-{:04}:{}", self.number, 7_600 + slot.number),
+            address: address(self.number, 7_600 + slot.number),
             text: String::new(),
             ..SlotReport::default()
         }
     }
+}
+
+/// Returns a loopback address on which nothing listens, so that the leader's probes fail at once.
+fn address(worker: usize, port: u32) -> String {
+    format!("127.200.{}.{}:{port}", worker / 250, worker % 250 + 1)
 }
 
 fn worker(number: usize) -> String {

@@ -223,7 +223,10 @@ impl View for Described {
         for usage in topologies {
             table.row([usage.topology.clone(), usage.files.to_string(), size(usage.bytes)]);
         }
-        text += &format!("\n{}", table.text(if *listed { "no files" } else { "the files are unknown until the leader has listed them" }));
+        text += &format!(
+            "\n{}",
+            table.text(if *listed { "no files" } else { "the files are unknown until the leader has listed them" })
+        );
 
         let protected: u64 = topologies.iter().map(|usage| usage.protected_bytes).sum();
         if protected > 0 {

@@ -32,6 +32,9 @@ const MAINTENANCE: Duration = Duration::from_millis(200);
 const WHILE_RUNNING: Duration = Duration::from_secs(1);
 /// The shortest interval between measurements. While topologies run, every second round takes a measurement.
 const MEASURE: Duration = Duration::from_millis(1_900);
+/// Scheduling reads all topologies, and each of their checkpoints is a new revision. It therefore pauses for a millisecond
+/// for each this many, or its cost would grow with their square.
+const TOPOLOGIES_PER_MS: usize = 50;
 
 /// The leader's observations of workers and slots.
 #[derive(Clone, Copy)]
@@ -54,8 +57,12 @@ pub(super) struct Rounds {
     proposing: BTreeSet<Job>,
     last: Option<Duration>,
     next: Option<Duration>,
-    /// The revision for which `next` was computed.
+    /// The latest revision that `poll` has seen.
     scheduled_for: Option<Revision>,
+    /// Whether `next` was computed for an earlier revision.
+    is_outdated: bool,
+    /// The time from which it may be computed again.
+    schedules_from: Duration,
 }
 
 impl Rounds {
@@ -75,16 +82,19 @@ impl Rounds {
             last,
             next,
             scheduled_for,
+            is_outdated: false,
+            schedules_from: Duration::ZERO,
         }
     }
 
-    pub const fn deadline(&self) -> Option<Duration> {
-        self.next
+    pub fn deadline(&self) -> Option<Duration> {
+        self.next.into_iter().chain(self.is_outdated.then_some(self.schedules_from)).min()
     }
 
     /// Starts a round if one is due. A round that needs assessments continues when they arrive.
     pub fn poll(&mut self, cx: Context<'_>, observed: Observed<'_>, actions: &mut Vec<Action>) {
-        if self.scheduled_for.replace(cx.state.revision()) != Some(cx.state.revision()) {
+        self.is_outdated |= self.scheduled_for.replace(cx.state.revision()) != Some(cx.state.revision());
+        if self.is_outdated && cx.now >= self.schedules_from {
             self.schedule(cx);
         }
         if self.next.is_none_or(|next| cx.now < next) {
@@ -106,6 +116,9 @@ impl Rounds {
     }
 
     fn schedule(&mut self, cx: Context<'_>) {
+        self.is_outdated = false;
+        self.schedules_from = cx.now + Duration::from_millis((cx.state.topologies().len() / TOPOLOGIES_PER_MS) as u64);
+
         let after = |interval| self.last.map_or(cx.now, |last| last + interval);
         let maintenance = maintenance::due_in(cx, self.supported).map(|wait| after(MAINTENANCE).max(cx.now + wait));
         self.next = interval(cx.state).map(after).into_iter().chain(maintenance).min();

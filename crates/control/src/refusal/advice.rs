@@ -66,7 +66,9 @@ impl Refusal {
             Self::WaitNotOver { .. } => "wait, or kill the topology again with a shorter wait",
             Self::UnknownVersion { .. } => "choose a retained version; `squall versions` lists them",
             Self::NameTaken(_) => "submit with --update to deploy a new version, or give the topology another name",
-            Self::KeyGroupsChanged { .. } => "keep the number of key groups, or kill the topology and submit it again, which loses its state",
+            Self::KeyGroupsChanged { .. } => {
+                "keep the number of key groups, or kill the topology and submit it again, which loses its state"
+            }
             Self::Unreadable { .. } => "submit the output of running the topology's program with --describe",
             Self::Invalid { .. } => "fix the topology; `squall explain` describes the problem's code",
             Self::UnknownBlob(_) => "upload the package again, then submit",

@@ -45,7 +45,8 @@ impl BucketService {
 
         let access = BucketAccess { url: url.clone(), endpoint: given(endpoint), region: given(region), key };
         Client::new(&self.0, &access).map_err(|error| {
-            let next_step = "give the URL as s3://BUCKET/PREFIX, --endpoint as https://HOST, and a region such as eu-west-1";
+            let next_step =
+                "give the URL as s3://BUCKET/PREFIX, --endpoint as https://HOST, and a region such as eu-west-1";
             Fault::new(tonic::Code::InvalidArgument, codes::BUCKET_CHANGE_REFUSED, error, next_step)
         })
     }

@@ -54,10 +54,10 @@ impl Store for StoreService {
         let operation = operation.and_then(|it| it.kind).ok_or_else(|| Fault::field("operation", "required"))?;
         let reader = if accepts_urls { Reader::Caller } else { Reader::Leader };
         let arrived = Instant::now();
-        if matches!(&operation, Kind::Put(file) if file.data.len() <= checkpoint_files::MAX_SMALL_FILE_BYTES) {
-            self.await_round(Pacing::file_wait).await;
-        }
-        let mut result = bucket::access(&self.0, &topology, operation, reader).await?;
+        let is_small =
+            matches!(&operation, Kind::Put(file) if file.data.len() <= checkpoint_files::MAX_SMALL_FILE_BYTES);
+        let access = bucket::access(&self.0, &topology, operation, reader);
+        let mut result = if is_small { self.paced(Pacing::file_wait, access).await? } else { access.await? };
 
         // A new topology deletes all files that it lists and does not own.
         if !result.names.is_empty() {
@@ -116,11 +116,17 @@ impl StoreService {
         }
     }
 
-    async fn await_round(&self, wait: fn(Pacing) -> Duration) {
+    /// Performs a step of a small checkpoint with its round, and measures it.
+    async fn paced<T>(&self, wait: fn(Pacing) -> Duration, step: impl Future<Output = T>) -> T {
         let wait = wait(lock(&self.0.store_load).pacing(Instant::now()));
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
+
+        let began = Instant::now();
+        let result = step.await;
+        lock(&self.0.store_load).record_step(began.elapsed());
+        result
     }
 
     fn get(&self, scope: &CellScope, key: &str) -> Answer<CellResult> {
@@ -134,12 +140,8 @@ impl StoreService {
     async fn swap(&self, swap: SwapCell) -> Answer<CellResult> {
         let decided = async {
             self.0.read().may_swap(&swap)?;
-            self.await_round(Pacing::head_wait).await;
-
-            let proposed = Instant::now();
-            let outcome = self.0.decide(self.0.own(), Command::SwapCell(Box::new(swap))).await;
-            lock(&self.0.store_load).record_commit(proposed.elapsed());
-            outcome
+            let decide = async { self.0.decide(self.0.own(), Command::SwapCell(Box::new(swap))).await };
+            self.paced(Pacing::head_wait, decide).await
         };
         match decided.await {
             Ok(outcome) => Ok(CellResult { version: outcome.revision.get(), value: Bytes::new() }),

@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The size limit of a file in the journal.
 pub(crate) const MAX_CONTENT_BYTES: usize = 64 << 10;
 /// The journal accepts no file while it holds this many bytes of existing files. This bounds the time of a compaction.
-const MAX_LIVE_BYTES: usize = 16 << 20;
+const MAX_LIVE_BYTES: usize = 64 << 20;
 /// The journal is compacted once it exceeds twice the size of the existing files by this much.
 const SLACK_BYTES: usize = 1 << 20;
 
@@ -52,6 +52,8 @@ struct Log {
     end: usize,
     /// The place of the record of each existing file.
     live: BTreeMap<String, Range<usize>>,
+    /// The size of those records.
+    live_bytes: usize,
 }
 
 impl Journal {
@@ -85,7 +87,7 @@ impl Journal {
                 tracing::debug!(path, "restoring a checkpoint file from the journal");
                 replace(&target, content)?;
             }
-            log.live.insert(path.to_owned(), place);
+            log.remember(path.to_owned(), place);
         }
         Ok(())
     }
@@ -112,9 +114,10 @@ impl Journal {
     /// Records that a file is deleted. After a power cut or an error, it may reappear until it is deleted again.
     pub(super) fn forget(&self, path: &str) {
         let mut log = lock(&self.log);
-        if log.live.remove(path).is_some()
-            && let Err(error) = log.append(&encode(path, &[])).and_then(|_| log.compact_if_due())
-        {
+        let Some(place) = log.live.remove(path) else { return };
+
+        log.live_bytes -= place.len();
+        if let Err(error) = log.append(&encode(path, &[])).and_then(|_| log.compact_if_due()) {
             tracing::debug!(%error, "cannot remove a checkpoint file from the journal");
         }
     }
@@ -125,8 +128,9 @@ impl Log {
         self.root.with_extension("journal")
     }
 
-    fn live_bytes(&self) -> usize {
-        self.live.values().map(Range::len).sum()
+    fn remember(&mut self, path: String, place: Range<usize>) {
+        self.live_bytes += place.len();
+        self.live_bytes -= self.live.insert(path, place).map_or(0, |replaced| replaced.len());
     }
 
     fn file(&mut self) -> io::Result<&File> {
@@ -148,7 +152,7 @@ impl Log {
     }
 
     fn commit(&mut self, requests: Vec<Request>) -> io::Result<()> {
-        if requests.is_empty() || self.live_bytes() >= MAX_LIVE_BYTES {
+        if requests.is_empty() || self.live_bytes >= MAX_LIVE_BYTES {
             return Ok(());
         }
 
@@ -164,7 +168,7 @@ impl Log {
         // The sync comes first, because a repeated request replaces a file that is already durable.
         for (request, place) in requests.into_iter().zip(places) {
             replace(&self.root.join(&request.path), &request.content)?;
-            self.live.insert(request.path, place);
+            self.remember(request.path, place);
             let _ = request.stored.send(());
         }
         Ok(())
@@ -172,7 +176,7 @@ impl Log {
 
     /// Replaces the journal with the records of the existing files, if that frees enough space.
     fn compact_if_due(&mut self) -> io::Result<()> {
-        if !self.live.is_empty() && self.end < 2 * self.live_bytes() + SLACK_BYTES {
+        if !self.live.is_empty() && self.end < 2 * self.live_bytes + SLACK_BYTES {
             return Ok(());
         }
 

@@ -30,8 +30,8 @@ pub(crate) struct Load {
     counted_at: Option<Instant>,
     /// The time that counted as recent then. It covers the topologies' stretched intervals.
     counted_over: Duration,
-    /// The moving average of the time that Raft takes to commit a head.
-    commit_time: Duration,
+    /// The moving average of the time that a small file or a head takes to become durable.
+    step_time: Duration,
     first_request: Option<Instant>,
 }
 
@@ -88,14 +88,14 @@ impl Load {
         *self.counted_at.insert(now)
     }
 
-    /// Records the time that Raft took to commit a head.
-    pub(crate) fn record_commit(&mut self, time: Duration) {
-        self.commit_time = (self.commit_time * 63 + time) / 64;
+    /// Records the time that a small file or a head took to become durable.
+    pub(crate) fn record_step(&mut self, time: Duration) {
+        self.step_time = (self.step_time * 63 + time) / 64;
     }
 
     /// Returns the load at the time `now`.
     pub(crate) fn pacing(&self, now: Instant) -> Pacing {
-        Pacing { writers: self.writers, commit_time: self.commit_time, now: now - self.first_request.unwrap_or(now) }
+        Pacing { writers: self.writers, step_time: self.step_time, now: now - self.first_request.unwrap_or(now) }
     }
 
     /// Returns the shortest time between a topology's early checkpoints, or 0 if it may take none.

@@ -18,8 +18,8 @@ const MAX_WAIT: Duration = Duration::from_millis(25);
 const HEADS_AFTER: Duration = Duration::from_millis(15);
 /// Each writer adds at least this to all intervals, so the cluster takes at most 1,000 checkpoints a second.
 const LEAST_PER_WRITER: Duration = Duration::from_millis(1);
-/// Intervals grow until this many heads wait for Raft on average, which leaves room for operators' commands.
-const WAITING_HEADS: u32 = 100;
+/// Intervals grow until this many files, and as many heads, wait on average, which leaves room for operators' commands.
+const WAITING_STEPS: u32 = 100;
 const MAX_LEAST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The load of the masters' store at one moment.
@@ -27,8 +27,8 @@ const MAX_LEAST_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct Pacing {
     /// The number of topologies that have written recently.
     pub writers: u32,
-    /// The average time that Raft takes to commit a head.
-    pub commit_time: Duration,
+    /// The average time that a small file or a head takes to become durable.
+    pub step_time: Duration,
     /// The time since a fixed moment.
     pub now: Duration,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Pacing {
 impl Pacing {
     /// Returns the shortest time between any two periodic checkpoints of a topology.
     pub(crate) fn least_interval(self) -> Duration {
-        let per_writer = LEAST_PER_WRITER.max(self.commit_time / WAITING_HEADS);
+        let per_writer = LEAST_PER_WRITER.max(self.step_time / WAITING_STEPS);
         (per_writer * self.writers).min(MAX_LEAST_INTERVAL)
     }
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     fn at(writers: u32, now: Duration) -> Pacing {
-        Pacing { writers, commit_time: Duration::from_millis(5), now }
+        Pacing { writers, step_time: Duration::from_millis(5), now }
     }
 
     #[test]
@@ -123,8 +123,8 @@ mod tests {
 
     #[test]
     fn intervals_stretch_with_the_topologies_and_with_a_slow_log() {
-        let least = |writers, commit_ms| {
-            let pacing = Pacing { writers, commit_time: Duration::from_millis(commit_ms), now: Duration::ZERO };
+        let least = |writers, step_ms| {
+            let pacing = Pacing { writers, step_time: Duration::from_millis(step_ms), now: Duration::ZERO };
             pacing.least_interval().as_millis()
         };
 
