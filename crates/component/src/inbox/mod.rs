@@ -20,6 +20,9 @@ use std::task::{Context, Poll, Waker};
 use squall_engine::checkpoint::Alignment;
 use tokio::time::{Instant, sleep_until};
 
+/// The cost per row that a proxy assumes before its first message has left.
+const UNMEASURED_NS: u32 = u32::MAX;
+
 /// A message that an inbox carries.
 pub trait Message: Default {
     /// Returns the number of rows, which counts towards the bound.
@@ -84,13 +87,6 @@ impl Bound {
     #[must_use]
     pub fn of_lane(self, senders: u32) -> Self {
         Self { senders: senders.max(1), ..self }
-    }
-
-    /// Returns the bound of a proxy for that lane. Each slot has one, and a barrier waits for the rows in all of them.
-    #[must_use]
-    pub fn of_proxy(self, senders: u32) -> Self {
-        let lane = self.of_lane(senders);
-        Self { min_rows: self.min_rows.div_ceil(lane.senders as usize), ..lane }
     }
 
     fn rows_at(&self, row_cost_ns: u32) -> usize {
@@ -224,6 +220,17 @@ impl<T: Message> Inbox<T> {
         inbox
     }
 
+    /// Creates an [`aligned`](Self::aligned) inbox for a remote lane to which `tasks` tasks send. Until its costs are set,
+    /// it assumes a slow lane, because a source could otherwise fill the proxies of all slots with minutes of work.
+    pub fn proxy(bound: Bound, senders: usize, tasks: u32) -> Self {
+        let lane = bound.of_lane(tasks);
+        let min_rows = bound.min_rows.div_ceil(lane.senders as usize);
+        let inbox = Self::aligned(Bound { min_rows, ..lane }, senders);
+
+        inbox.sender_cost_ns.store(UNMEASURED_NS, Relaxed);
+        inbox
+    }
+
     /// Admits the senders again that were held after their barriers.
     pub fn release(&self) {
         let mut state = self.lock();
@@ -248,6 +255,9 @@ impl<T: Message> Inbox<T> {
     }
 
     fn row_limit(&self) -> usize {
+        if self.sender_cost_ns() == UNMEASURED_NS {
+            return self.bound.min_rows;
+        }
         Bound { work_ns: self.work_ns.load(Relaxed), ..self.bound }.rows_at(self.row_cost_ns.load(Relaxed))
     }
 
@@ -534,7 +544,9 @@ impl<T: Message> Inbox<T> {
     /// Sets the costs per row of a remote lane, and of the link to it. The link's includes the wait for other senders.
     pub fn set_costs_ns(&self, lane_ns: u32, link_ns: u32) {
         self.row_cost_ns.store(lane_ns.max(link_ns), Relaxed);
-        self.sender_cost_ns.store(lane_ns.saturating_mul(self.bound.senders).max(link_ns), Relaxed);
+
+        let sender_ns = lane_ns.saturating_mul(self.bound.senders).max(link_ns);
+        self.sender_cost_ns.store(sender_ns.min(UNMEASURED_NS - 1), Relaxed);
     }
 
     /// Returns the time between two rows of one sender while all senders are busy, or 0 if unknown.

@@ -32,7 +32,7 @@ use super::client::{Calls, unreachable};
 use super::outbound::GrpcOutbound;
 use super::queue::queue;
 use super::settings::Settings;
-use super::{CHANNEL, SEND, control, convert, credit};
+use super::{CHANNEL, SEND, control, convert};
 
 /// The origin of every request. HTTP requires a host, but its value is unused, because the hello identifies the peer.
 const ORIGIN: &str = "http://slot";
@@ -112,7 +112,7 @@ impl GrpcConnection {
             }
             None => {}
         }
-        let (latest, notices) = watch::channel(LaneNotice { row_cost_ns: 0, row_limit: credit::MIN_ROWS });
+        let (latest, notices) = watch::channel(LaneNotice { row_cost_ns: 0, row_limit: 0 });
         self.tasks.spawn(read_responses(channel, response.into_body(), latest));
         Ok(Box::new(GrpcOutbound::new(sending, self.pack.clone(), notices)))
     }

@@ -6,8 +6,8 @@
 const WORK_NS: u64 = 500_000_000;
 /// The least work for one channel. It covers a round trip, so the lane does not wait if only one sender is busy.
 const MIN_WORK_NS: u64 = 2_000_000;
-/// The least rows for all channels together. A sender also has this many before the first notice.
-pub(super) const MIN_ROWS: u64 = 16;
+/// The least rows for all channels together.
+const MIN_ROWS: u64 = 16;
 
 /// A receiver's account of one channel. Counts are totals since the channel opened.
 #[derive(Default)]
@@ -24,7 +24,9 @@ impl Credit {
     pub fn renew(&mut self, row_cost_ns: u32, senders: u32) -> bool {
         let senders = u64::from(senders.max(1));
         let work_ns = (WORK_NS / senders).max(MIN_WORK_NS);
-        let window = (work_ns / u64::from(row_cost_ns.max(1))).max(MIN_ROWS.div_ceil(senders));
+        // While the cost is unknown, the window doubles as the lane takes rows.
+        let rows = work_ns.checked_div(row_cost_ns.into()).unwrap_or(self.delivered);
+        let window = rows.max(MIN_ROWS.div_ceil(senders));
         let is_due = !(window.div_ceil(2)..=window * 2).contains(&self.limit.saturating_sub(self.delivered));
 
         if is_due {
@@ -60,5 +62,6 @@ mod tests {
 
         assert_eq!([1, 10, 100, 10_000].map(|senders| window(1_000_000, senders)), [500, 50, 5, 2]);
         assert_eq!([1, 4, 100].map(|senders| window(u32::MAX, senders)), [16, 4, 1]);
+        assert_eq!(window(0, 100), 7, "an unknown cost allows as many rows as the lane has taken");
     }
 }

@@ -19,6 +19,7 @@ const BATCHES: usize = 400;
 #[tokio::test]
 async fn a_stalled_lane_blocks_only_its_own_sender_and_loses_nothing() {
     let mut peer = Slot::start().await;
+    peer.fake.row_cost_ns.store(1, Relaxed);
     let gate = peer.fake.gates[0].clone();
     gate.forget_permits(Semaphore::MAX_PERMITS);
     let connection = connect(peer.address).await;
@@ -54,6 +55,7 @@ async fn a_stalled_lane_blocks_only_its_own_sender_and_loses_nothing() {
 #[tokio::test]
 async fn stalled_lanes_of_several_peers_leave_the_others_their_whole_windows() {
     let mut peer = Slot::start().await;
+    peer.fake.row_cost_ns.store(1, Relaxed);
     peer.fake.gates[0].forget_permits(Semaphore::MAX_PERMITS);
     let mut stalled = tokio::task::JoinSet::new();
     for _ in 0..8 {

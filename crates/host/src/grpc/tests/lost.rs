@@ -41,6 +41,7 @@ async fn both_ends_detect_a_silent_connection_within_the_keepalive() {
 #[tokio::test]
 async fn a_blocked_sender_and_receiver_detect_a_broken_connection_at_once() {
     let mut peer = Slot::start().await;
+    peer.fake.row_cost_ns.store(1, std::sync::atomic::Ordering::Relaxed);
     peer.fake.gates[0].forget_permits(tokio::sync::Semaphore::MAX_PERMITS);
     let line = Line::to(peer.address).await;
     let (connection, _) = try_connect(&super::fake::transport(), line.address).await.unwrap();

@@ -339,8 +339,8 @@ impl PeerManager {
         }
         for (lane, outbound) in reached.lanes {
             let senders = self.common.lanes().sending_to(&self.common.topology, lane.component.into());
-            let bound = self.common.bound.of_proxy(sending_tasks(&self.common.topology, lane.component.into()));
-            let inbox = Arc::new(Inbox::aligned(bound, senders));
+            let tasks = sending_tasks(&self.common.topology, lane.component.into());
+            let inbox = Arc::new(Inbox::proxy(self.common.bound, senders, tasks));
             let channel = Channelled::new(outbound, self.common.clone(), reached.version);
             let carrying = link::carry_rows(channel, lane.clone(), inbox.clone());
             let (slot, epoch) = (slot.clone(), link.epoch);

@@ -273,9 +273,8 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
             if common.topology.closes_cycle(component, usize::from(batch.input)) {
                 common.control.add_feedback(-i64::try_from(rows).unwrap_or(i64::MAX));
             }
-            if let Some(ns) = cost.learn(common.clock.now_ns() - began, rows) {
-                inbox.set_costs_ns(channel.outbound.row_cost_ns(), ns);
-            }
+            cost.learn(common.clock.now_ns() - began, rows);
+            inbox.set_costs_ns(channel.outbound.row_cost_ns(), cost.ns());
             inbox.have_read(rows, bytes, batch);
         }
     }
@@ -298,15 +297,18 @@ fn ended(common: &Common, which: u64) -> Ended {
 struct RowCost(u64);
 
 impl RowCost {
-    /// Records the time that a batch took, and returns the new cost. Returns `None` for an empty batch or in simulated
-    /// time.
-    fn learn(&mut self, ns: u64, rows: usize) -> Option<u32> {
+    /// Records the time that a batch took, unless it is empty or time is simulated.
+    fn learn(&mut self, ns: u64, rows: usize) {
         if rows == 0 || ns == 0 {
-            return None;
+            return;
         }
         let now = (ns / rows as u64).max(1);
         self.0 = if self.0 == 0 { now } else { (7 * self.0 + now).div_ceil(8) };
-        Some(u32::try_from(self.0).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the cost, or 0 if it is unknown.
+    fn ns(&self) -> u32 {
+        u32::try_from(self.0).unwrap_or(u32::MAX)
     }
 }
 
