@@ -319,7 +319,11 @@ impl Worker {
                 self.reports = desired.slots.iter().map(|slot| self.report(slot)).collect();
                 self.totals.slots.fetch_add(self.reports.len() as u64, Ordering::Relaxed);
             }
-            Down::Welcome(_) | Down::Probe(_) | Down::ServerProbe(_) => {}
+            // No simulated slot listens. The leader repeats a probe whose result does not fit in the queue.
+            Down::Probe(probe) => {
+                let _ = self.up.try_send(said(Up::ProbeResult(v1::ProbeResult { id: probe.id, answered: false })));
+            }
+            Down::Welcome(_) | Down::ServerProbe(_) => {}
         }
     }
 
