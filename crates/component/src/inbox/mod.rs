@@ -68,31 +68,23 @@ pub struct Bound {
     pub bytes: usize,
     /// The maximum queued work in nanoseconds. One batch is always allowed.
     pub work_ns: u64,
-    /// The lowest row limit that `work_ns` can cause.
-    pub min_rows: usize,
-    /// The number of tasks in all slots that send to the receiving lane.
-    pub senders: u32,
 }
 
 impl Bound {
+    /// The lowest row limit that `work_ns` can cause. The proxies of a lane share it.
+    const MIN_ROWS: usize = 64;
     /// The number of recycled messages to keep. It is the number of full batches that fit in the default bound, so a
     /// sender that runs ahead of its receiver does not allocate.
     const SPARE: usize = 20;
     /// The maximum bytes in recycled messages that their senders have yet to empty.
     const FULL: usize = 512 << 10;
     /// The default bound: 4,096 rows, 8 MiB, or 2 ms of work.
-    pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000, min_rows: 64, senders: 1 };
+    pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000 };
 
-    /// Returns the bound of a lane to which this many tasks send.
-    #[must_use]
-    pub fn of_lane(self, senders: u32) -> Self {
-        Self { senders: senders.max(1), ..self }
-    }
-
-    fn rows_at(&self, row_cost_ns: u32) -> usize {
+    fn rows_at(&self, row_cost_ns: u32, min_rows: usize) -> usize {
         match u64::from(row_cost_ns) {
             0 => self.rows,
-            cost => usize::try_from(self.work_ns / cost).unwrap_or(usize::MAX).clamp(self.min_rows, self.rows),
+            cost => usize::try_from(self.work_ns / cost).unwrap_or(usize::MAX).clamp(min_rows, self.rows),
         }
     }
 }
@@ -165,6 +157,10 @@ impl<T> State<T> {
 pub struct Inbox<T> {
     state: Mutex<State<T>>,
     bound: Bound,
+    /// The lowest row limit.
+    min_rows: usize,
+    /// The number of tasks in all slots that send to the receiving lane.
+    senders: u32,
     /// Rows queued or being worked on, for senders that choose by load.
     queued_rows: AtomicU32,
     row_cost_ns: AtomicU32,
@@ -204,6 +200,8 @@ impl<T: Message> Inbox<T> {
                 alignment: Alignment::default(),
             }),
             bound,
+            min_rows: Bound::MIN_ROWS,
+            senders: 1,
             queued_rows: AtomicU32::new(0),
             row_cost_ns: AtomicU32::new(0),
             sender_cost_ns: AtomicU32::new(0),
@@ -223,12 +221,17 @@ impl<T: Message> Inbox<T> {
     /// Creates an [`aligned`](Self::aligned) inbox for a remote lane to which `tasks` tasks send. Until its costs are set,
     /// it assumes a slow lane, because a source could otherwise fill the proxies of all slots with minutes of work.
     pub fn proxy(bound: Bound, senders: usize, tasks: u32) -> Self {
-        let lane = bound.of_lane(tasks);
-        let min_rows = bound.min_rows.div_ceil(lane.senders as usize);
-        let inbox = Self::aligned(Bound { min_rows, ..lane }, senders);
+        let mut inbox = Self::aligned(bound, senders).with_senders(tasks);
+        inbox.min_rows = Bound::MIN_ROWS.div_ceil(inbox.senders as usize);
 
         inbox.sender_cost_ns.store(UNMEASURED_NS, Relaxed);
         inbox
+    }
+
+    /// Sets the number of tasks in all slots that send to the receiving lane.
+    #[must_use]
+    pub fn with_senders(self, tasks: u32) -> Self {
+        Self { senders: tasks.max(1), ..self }
     }
 
     /// Admits the senders again that were held after their barriers.
@@ -256,9 +259,9 @@ impl<T: Message> Inbox<T> {
 
     fn row_limit(&self) -> usize {
         if self.sender_cost_ns() == UNMEASURED_NS {
-            return self.bound.min_rows;
+            return self.min_rows;
         }
-        Bound { work_ns: self.work_ns.load(Relaxed), ..self.bound }.rows_at(self.row_cost_ns.load(Relaxed))
+        Bound { work_ns: self.work_ns.load(Relaxed), ..self.bound }.rows_at(self.row_cost_ns(), self.min_rows)
     }
 
     fn fits(&self, state: &State<T>, message: Size) -> bool {
@@ -545,7 +548,7 @@ impl<T: Message> Inbox<T> {
     pub fn set_costs_ns(&self, lane_ns: u32, link_ns: u32) {
         self.row_cost_ns.store(lane_ns.max(link_ns), Relaxed);
 
-        let sender_ns = lane_ns.saturating_mul(self.bound.senders).max(link_ns);
+        let sender_ns = lane_ns.saturating_mul(self.senders).max(link_ns);
         self.sender_cost_ns.store(sender_ns.min(UNMEASURED_NS - 1), Relaxed);
     }
 
@@ -554,9 +557,9 @@ impl<T: Message> Inbox<T> {
         self.sender_cost_ns.load(Relaxed)
     }
 
-    /// Returns the [number of tasks](Bound::senders) that send to the receiving lane.
+    /// Returns the number of tasks in all slots that send to the receiving lane.
     pub fn senders(&self) -> u32 {
-        self.bound.senders
+        self.senders
     }
 
     /// Changes the [maximum queued work](Bound::work_ns).

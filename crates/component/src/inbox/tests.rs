@@ -28,7 +28,7 @@ impl Message for Rows {
 }
 
 fn inbox() -> Inbox<Rows> {
-    Inbox::new(Bound { rows: 100, bytes: 1_000, work_ns: 1_000_000, ..Bound::DEFAULT })
+    Inbox::new(Bound { rows: 100, bytes: 1_000, work_ns: 1_000_000 })
 }
 
 fn of(sender: (u16, u16), rows: usize) -> Rows {

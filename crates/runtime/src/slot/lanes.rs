@@ -221,7 +221,7 @@ fn make(
     let head = plan.nodes[0].component;
     let inlet = match topology.component(head).kind {
         Kind::Spout => Inlet::Acks(Arc::new(Inbox::new(bound))),
-        Kind::Bolt => Inlet::Batches(Arc::new(Inbox::new(bound.of_lane(sending_tasks(topology, head))))),
+        Kind::Bolt => Inlet::Batches(Arc::new(Inbox::new(bound).with_senders(sending_tasks(topology, head)))),
     };
     let mut senders = Vec::new();
     let mut sources = Vec::new();
