@@ -80,5 +80,5 @@ async fn reflection_lists_only_the_services_that_a_worker_serves() {
     let Some(MessageResponse::ListServicesResponse(listed)) = listed else { panic!("{listed:?}") };
     let mut names: Vec<_> = listed.service.iter().map(|it| it.name.rsplit('.').next().unwrap()).collect();
     names.sort_unstable();
-    assert_eq!(names, ["Health", "ServerReflection", "SlotLive", "SlotLogs"]);
+    assert_eq!(names, ["BucketProbe", "Health", "ServerReflection", "SlotLive", "SlotLogs"]);
 }
