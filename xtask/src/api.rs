@@ -33,7 +33,15 @@ const SOURCES: [&str; 2] = ["squall-component", "squall-host"];
 const MOVED: [(&str, &str); 0] = [];
 
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
-const INTERNAL_CHANGES: [&str; 1] = ["field CheckpointStats.cleanup in"];
+const INTERNAL_CHANGES: [&str; 7] = [
+    "field CheckpointStats.cleanup in",
+    "field ComponentStatus.doubt in",
+    "field ComponentStatus.is_proven in",
+    "field Trial.is_opening in",
+    "Runs::local_files, previously in",
+    "trait method api::squall_runtime::metrics::UserMetricsExt::doubt in",
+    "trait method api::squall_runtime::metrics::UserMetricsExt::is_proven in",
+];
 
 /// Fails if a change since `commit` can break a program.
 pub fn run(commit: &str) -> Result<(), Error> {
