@@ -46,7 +46,8 @@ impl Top {
         output: Option<&mut Output>,
         out: &mut Collector<'_>,
     ) -> Result {
-        let (key, last) = (best.key, self.limit.last);
+        let key = best.key;
+        let last = self.limit.last;
         let copies = |count: i64| usize::try_from(count).unwrap_or(0).min(last);
         let stored = table.scan(out, key, .., last)?;
         let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));

@@ -69,7 +69,8 @@ pub(crate) async fn prove_everywhere(
     {
         let state = core.read();
         for (_, member) in state.members().iter().filter(|(id, _)| **id != core.local.id) {
-            let (name, address) = (member.membership.name.to_string(), member.membership.address.to_string());
+            let name = member.membership.name.to_string();
+            let address = member.membership.address.to_string();
             proofs.push(prove_on_master(core, name, address, settings.clone()).boxed());
         }
         for (name, worker) in state.workers() {

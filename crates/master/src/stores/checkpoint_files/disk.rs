@@ -473,7 +473,8 @@ mod tests {
     #[tokio::test]
     async fn a_scrub_finds_damaged_and_missing_files_that_nothing_reads() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, mut queue) = (open(&dir, 1 << 20), Vec::new());
+        let disk = open(&dir, 1 << 20);
+        let mut queue = Vec::new();
         for name in ["a", "b", "c", "d", "e", "f"] {
             put(&disk, name, 100).await.unwrap();
         }
