@@ -1652,7 +1652,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("squall.internal.v1.Store", "BeginUpload"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reports a finished upload. The file counts as written only if the result says so.
+        /// Reports a finished upload. The file counts as written only if the result has `written`.
         pub async fn end_upload(
             &mut self,
             request: impl tonic::IntoRequest<super::UploadRequest>,
@@ -1706,7 +1706,7 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::UploadRequest>,
         ) -> std::result::Result<tonic::Response<super::UploadGrant>, tonic::Status>;
-        /// Reports a finished upload. The file counts as written only if the result says so.
+        /// Reports a finished upload. The file counts as written only if the result has `written`.
         async fn end_upload(
             &self,
             request: tonic::Request<super::UploadRequest>,

@@ -115,7 +115,7 @@ impl Loaded {
         size > MAX_REREAD && self.forgotten <= size
     }
 
-    /// Takes memory for the new rows. Returns `false` if there is none.
+    /// Reserves memory for the new rows. Returns `false` if too little is free.
     fn charge(&mut self, calls: usize, out: &mut Collector<'_>) -> bool {
         let mut bytes = if self.memory.is_none() { self.inherited * ARGUMENT_BYTES } else { 0 };
         for row in &self.rows[self.charged..] {
