@@ -79,6 +79,8 @@ pub(super) struct Consumer {
     deleted: RefCell<HashSet<String>>,
     /// The progress before a read of new entries, until its answer is checked. The task has a mark meanwhile.
     unchecked_read: Cell<Option<Progress>>,
+    /// The names of the task's [checked](Mark::Checked) marks. There is one once the session has connected.
+    checked: RefCell<Vec<String>>,
     head: RefCell<Head>,
     /// The index of the task.
     task: usize,
@@ -310,10 +312,60 @@ impl Consumer {
         Ok(listed > 0)
     }
 
+    /// Applies `on_loss` to everything that has happened since an earlier session.
+    async fn check_at_start(&self, task: &Task) -> Result<(), Fault> {
+        let marks = marks::find(&self.reading, &self.options, task).await?;
+        let has_position = Cursor::load(&self.options, task).is_some();
+        let checked = marks::checked(&marks);
+        if !has_position && let Some(progress) = checked {
+            self.save(task, progress);
+        }
+
+        let (progress, _) = self.check_group(task).await?;
+        self.check_marks(task, marks, progress.has_gap()).await?;
+        self.mark_checked(task).await?;
+
+        if !has_position && checked.is_none() && task.index == 0 {
+            self.warn_of_first_run(task, progress);
+        }
+        Ok(())
+    }
+
+    /// Tells that nothing is known of earlier runs. A first run cannot be told from one whose group was deleted.
+    fn warn_of_first_run(&self, task: &Task, progress: Progress) {
+        let RedisSourceOptions { stream, group, on_loss, .. } = &self.options;
+        let message = format!(
+            "the source has no saved position in `{stream}`, and the group `{group}` has no record of it, so input that \
+             was removed before now may be lost without a report; unless this is the first run, check for missing rows"
+        );
+
+        if *on_loss == OnLoss::Fail || progress.has_removals() {
+            task.logger.warn(&message);
+        } else {
+            task.logger.info(&message);
+        }
+    }
+
+    /// Records the task's progress in the group, for a later run that has no saved position.
+    async fn mark_checked(&self, task: &Task) -> Result<(), Fault> {
+        let Some(progress) = self.progress(task) else { return Ok(()) };
+        let name = Mark::Checked(progress).name(self.task);
+
+        // The group must have a mark at all times, so the new one comes first.
+        let old = self.checked.replace(vec![name.clone()]);
+        if !old.contains(&name) {
+            marks::set(&self.acking, &self.options, &name).await?;
+        }
+        for old in old.iter().filter(|old| **old != name) {
+            marks::clear(&self.acking, &self.options, old).await?;
+        }
+        Ok(())
+    }
+
     /// Applies `on_loss` to the marks that an earlier session has left. `has_gap` tells that a loss ahead of the group
     /// has been reported.
-    async fn check_marks(&self, task: &Task, has_gap: bool) -> Result<(), Fault> {
-        for (name, mark) in marks::find(&self.reading, &self.options, task).await? {
+    async fn check_marks(&self, task: &Task, marks: Vec<(String, Mark)>, has_gap: bool) -> Result<(), Fault> {
+        for (name, mark) in marks {
             match mark {
                 Mark::Trimmed => {
                     let stream = &self.options.stream;
@@ -323,6 +375,10 @@ impl Consumer {
                 }
                 Mark::Reading(_) if has_gap => {}
                 Mark::Reading(progress) => self.check_unanswered_read(task, progress).await?,
+                Mark::Checked(_) => {
+                    self.checked.borrow_mut().push(name);
+                    continue;
+                }
             }
             marks::clear(&self.reading, &self.options, &name).await?;
         }
@@ -524,13 +580,13 @@ impl Session for Consumer {
             count: Cell::new(FIRST_COUNT),
             deleted: RefCell::default(),
             unchecked_read: Cell::new(None),
+            checked: RefCell::default(),
             head: RefCell::default(),
             task: task.index,
         };
 
         // Pending entries can lie after a gap, so the checks come before they are read.
-        let (progress, _) = consumer.check_group(task).await?;
-        consumer.check_marks(task, progress.has_gap()).await?;
+        consumer.check_at_start(task).await?;
         Ok(consumer)
     }
 
@@ -564,15 +620,19 @@ impl Session for Consumer {
         // The progress must be older than the observation.
         let before = self.progress(task);
         let observation = info::observe(&self.acking, &self.options).await?;
+
+        self.mark_checked(task).await?;
         Ok(Backlog { unread: observation.unread(before), unacked: observation.group.pending })
     }
 
     /// Checks a read that the stop has interrupted. The next run could not tell later trims from a loss.
     async fn check_at_stop(&self, task: &Task, _: &[String]) -> Result<(), Fault> {
-        let Some(progress) = self.unchecked_read.get() else { return Ok(()) };
+        if let Some(progress) = self.unchecked_read.get() {
+            self.check_unanswered_read(task, progress).await?;
+            marks::clear(&self.reading, &self.options, &Mark::Reading(progress).name(self.task)).await?;
+        }
 
-        self.check_unanswered_read(task, progress).await?;
-        marks::clear(&self.reading, &self.options, &Mark::Reading(progress).name(self.task)).await
+        self.mark_checked(task).await
     }
 
     fn lease(&self) -> Option<Duration> {

@@ -6,6 +6,8 @@
 //!   deleted entries from the pending list, so a later run would not miss them.
 //! - `squall-TASK-reading-PROGRESS`: the task has sent a read from this [`Progress`], and has not checked the answer. A
 //!   read moves the group past a gap, and leaves no trace of it.
+//! - `squall-TASK-checked-PROGRESS`: the task has handled every loss before this [`Progress`]. It stands in for a saved
+//!   position, without which Redis's own counts can hide a loss.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, cmd};
@@ -19,6 +21,7 @@ use crate::outage::Fault;
 pub(super) enum Mark {
     Trimmed,
     Reading(Progress),
+    Checked(Progress),
 }
 
 impl Mark {
@@ -26,18 +29,30 @@ impl Mark {
         match self {
             Self::Trimmed => format!("squall-{task}-trimmed"),
             Self::Reading(progress) => format!("squall-{task}-reading-{}", serde_json::json!(progress)),
+            Self::Checked(progress) => format!("squall-{task}-checked-{}", serde_json::json!(progress)),
         }
     }
 
     /// Returns the task and the mark that a consumer's name stands for.
     fn parse(name: &str) -> Option<(usize, Self)> {
         let (task, kind) = name.strip_prefix("squall-")?.split_once('-')?;
-        let mark = match kind {
-            "trimmed" => Self::Trimmed,
-            _ => Self::Reading(serde_json::from_str(kind.strip_prefix("reading-")?).ok()?),
+        let mark = match kind.split_once('-') {
+            None if kind == "trimmed" => Self::Trimmed,
+            Some(("reading", progress)) => Self::Reading(serde_json::from_str(progress).ok()?),
+            Some(("checked", progress)) => Self::Checked(serde_json::from_str(progress).ok()?),
+            _ => return None,
         };
         Some((task.parse().ok()?, mark))
     }
+}
+
+/// Returns the earliest progress that the marks record as checked. A later one may lie after another task's loss.
+pub(super) fn checked(marks: &[(String, Mark)]) -> Option<Progress> {
+    let checked = marks.iter().filter_map(|(_, mark)| match mark {
+        Mark::Checked(progress) => Some(*progress),
+        Mark::Trimmed | Mark::Reading(_) => None,
+    });
+    checked.min_by_key(|progress| progress.delivered)
 }
 
 /// Returns the command that sets a mark.

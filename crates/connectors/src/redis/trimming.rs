@@ -128,6 +128,11 @@ impl Progress {
         self.has_gap
     }
 
+    /// Returns `true` if the stream had removed any entry, read or not.
+    pub(super) fn has_removals(self) -> bool {
+        self.removals.is_some_and(|removals| removals.count > 0)
+    }
+
     /// Returns the progress after a read of `count` entries that ends with `last`.
     pub(super) fn after_read(self, count: u64, last: EntryId, after: &Observation) -> Self {
         let read = after.group.read.filter(|_| after.group.delivered == last);

@@ -15,6 +15,7 @@ use super::{reader, wait_for_ids, wait_for_metric};
 use crate::job::{Job, ids, run_cases, with};
 
 const REPORT: &str = "SQ9012";
+const NO_POSITION: &str = "has no saved position";
 
 #[test]
 fn every_loss_is_reported() {
@@ -27,6 +28,9 @@ fn every_loss_is_reported() {
         a_deleted_stream,
         entries_that_are_trimmed_while_they_are_processed,
         a_claim_of_deleted_entries_fails_every_run,
+        a_deletion_while_no_position_is_saved,
+        a_trim_before_the_first_read_of_a_group_without_a_count,
+        a_deleted_group_without_a_position_causes_a_warning,
     );
 }
 
@@ -37,6 +41,7 @@ fn no_loss_is_reported_without_one() {
         entries_that_were_removed_before_the_group_existed,
         a_kill_after_a_read_that_skips_nothing,
         a_trim_while_an_older_deletion_lies_ahead,
+        restarts_and_rescales_without_a_position,
     );
 }
 
@@ -325,6 +330,73 @@ fn a_claim_of_deleted_entries_fails_every_run(broker: &Broker) {
     job.start();
     fail_twice_then_skip(&mut job, "deleted from the stream");
     job.wait_until("the report", |job| job.log().contains(REPORT));
+}
+
+/// Returns a job without saved positions that was killed after it had connected to an idle group. Another client has
+/// created the group at `start`, so Redis has no count for it.
+fn killed_before_a_read(broker: &Broker, stream: &str, start: &str) -> Job {
+    cli(broker, &format!("XGROUP CREATE {stream} g {start} MKSTREAM"));
+    let mut job = strict(broker, stream, json!({}));
+    job.start();
+    job.wait_until("the connection", |job| job.log().contains(NO_POSITION));
+    job.kill();
+    job
+}
+
+fn a_deletion_while_no_position_is_saved(broker: &Broker) {
+    add(broker, "unsaved", 0..3, &[]);
+    let mut job = killed_before_a_read(broker, "unsaved", "$");
+
+    add(broker, "unsaved", 3..6, &[&format!("XDEL unsaved {}", entry(4))]);
+    job.start();
+    fail_twice_then_skip(&mut job, "entries were deleted from the stream");
+    wait_for_id(&job, 5);
+    job.stop();
+    assert_eq!(job.metric("source.lost"), Some(1), "{}", job.log());
+}
+
+fn a_trim_before_the_first_read_of_a_group_without_a_count(broker: &Broker) {
+    let mut job = killed_before_a_read(broker, "unused", "0");
+
+    add(broker, "unused", 0..10, &["XTRIM unused MAXLEN 3"]);
+    job.start();
+    fail_twice_then_skip(&mut job, "7 entries were trimmed");
+    wait_for_ids(&job, 7..10);
+    job.stop();
+
+    // Redis's count leaves the gap out, so only the mark shows that it has been reported.
+    job.spec.source["on_loss"] = "fail".into();
+    add(broker, "unused", 10..11, &["XTRIM unused MAXLEN 1"]);
+    job.start();
+    wait_for_ids(&job, 7..11);
+    job.stop();
+}
+
+fn a_deleted_group_without_a_position_causes_a_warning(broker: &Broker) {
+    let mut job = killed_before_a_read(broker, "forgotten", "0");
+    job.spec.source["on_loss"] = "skip".into();
+
+    add(broker, "forgotten", 0..3, &["XGROUP DESTROY forgotten g", "XTRIM forgotten MAXLEN 1"]);
+    job.start();
+    wait_for_ids(&job, 2..3);
+    job.stop();
+    assert!(job.log().lines().any(|line| line.contains("WARN") && line.contains(NO_POSITION)), "{}", job.log());
+}
+
+fn restarts_and_rescales_without_a_position(broker: &Broker) {
+    let mut job = strict(broker, "stateless", json!({}));
+    for (run, tasks) in (0..).zip([3, 1, 2, 1]) {
+        add(broker, "stateless", run * 10..run * 10 + 10, &["XTRIM stateless MAXLEN 10"]);
+        job.spec.tasks = Some(tasks);
+        job.start();
+        wait_for_ids(&job, 0..run * 10 + 10);
+        job.wait_until("the acknowledgements", |_| cli(broker, "XPENDING stateless g").starts_with('0'));
+        job.stop();
+        assert_eq!(job.log().contains(NO_POSITION), run == 0, "{}", job.log());
+    }
+
+    let consumers = cli(broker, "XINFO CONSUMERS stateless g");
+    assert_eq!(consumers.matches("-checked-").count(), 1, "{consumers}");
 }
 
 fn tasks_that_keep_up_with_a_capped_stream(broker: &Broker) {
