@@ -53,6 +53,9 @@ pub(crate) trait Session: Sized + 'static {
     /// Whether the broker closes the session when another process connects for the same task.
     const IS_EXCLUSIVE: bool = false;
 
+    /// Whether the session uses [`Task::saved_cursors`].
+    const NEEDS_SAVED_CURSORS: bool = false;
+
     /// Returns the server's name for messages.
     fn server(options: &Self::Options) -> String;
 
@@ -139,6 +142,8 @@ pub(crate) struct Task {
     /// Whether an earlier session of this run has connected.
     pub has_connected: AtomicBool,
     pub(super) cursor: Mutex<Json>,
+    /// See [`Task::saved_cursors`].
+    pub(super) saved: Mutex<Option<Vec<Json>>>,
     pub clock: Clock,
     pub logger: Logger,
     pub health: HealthReporter,
@@ -160,6 +165,19 @@ impl Task {
 
     pub(crate) fn set_cursor(&self, cursor: &impl Serialize) {
         *self.stored_cursor() = serde_json::to_value(cursor).unwrap_or_default();
+        *self.stored_saved_cursors() = None;
+    }
+
+    pub(super) fn stored_saved_cursors(&self) -> MutexGuard<'_, Option<Vec<Json>>> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the saved cursors of all tasks by index, including tasks that a rescale has removed. Returns `None` once
+    /// a session has set the cursor, which must then account for them.
+    #[cfg(feature = "nats")]
+    pub(crate) fn saved_cursors<T: DeserializeOwned>(&self) -> Option<Vec<Option<T>>> {
+        let saved = self.stored_saved_cursors();
+        Some(saved.as_ref()?.iter().map(|cursor| T::deserialize(cursor).ok()).collect())
     }
 
     fn check_ownership(&self) -> Result<(), Fault> {

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use serde_json::Value as Json;
 use squall::{
     Discovery, Next, ProblemKind, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
     SpoutDeclarer, TopologyBuilder,
@@ -25,6 +26,8 @@ use crate::ownership::Ownership;
 const SAMPLE_RECORDS: usize = 1_000;
 /// A split stays caught up only while its reader confirms that, which it does after each empty read.
 const CAUGHT_UP_FOR: Duration = Duration::from_secs(2);
+/// The ID of a split is this prefix and the index of its task.
+const SPLIT_PREFIX: &str = "task-";
 
 /// Adds a source whose tasks each have a session. If `is_single_task`, only the first task has one.
 pub(crate) fn add_source<'a, S: Session>(
@@ -58,6 +61,8 @@ struct BrokerSource<S: Session> {
 struct Open {
     shared: Arc<Shared>,
     splits: u32,
+    /// The saved cursors of all tasks by index, until the split is assigned.
+    saved: Vec<Json>,
     /// Moves to the thread when the split is assigned.
     jobs: Option<Jobs<Event>>,
     events: Results<Event>,
@@ -85,6 +90,12 @@ impl Open {
     }
 }
 
+/// Sets the cursor of the task `index`, and adds empty ones before it if necessary.
+fn put(cursors: &mut Vec<Json>, index: usize, cursor: Json) {
+    cursors.resize(cursors.len().max(index + 1), Json::Null);
+    cursors[index] = cursor;
+}
+
 impl<S: Session> Source for BrokerSource<S> {
     type Position = Position;
 
@@ -105,6 +116,7 @@ impl<S: Session> Source for BrokerSource<S> {
             has_checkpoints: context.has_checkpoints(),
             has_connected: false.into(),
             cursor: Default::default(),
+            saved: Default::default(),
             clock: context.clock(),
             logger: context.logger(),
             health: context.health(),
@@ -117,6 +129,7 @@ impl<S: Session> Source for BrokerSource<S> {
         self.open = Some(Open {
             shared: Arc::new(Shared { task, ack_watch, health, connected, lag, queued, is_drained, room }),
             splits: splits.try_into()?,
+            saved: Vec::new(),
             jobs: Some(jobs),
             events,
             control: watch::Sender::new(Control::default()),
@@ -127,9 +140,22 @@ impl<S: Session> Source for BrokerSource<S> {
         Ok(())
     }
 
+    fn needs_saved_positions(&self) -> bool {
+        S::NEEDS_SAVED_CURSORS
+    }
+
+    fn saved_positions(&mut self, positions: Vec<(String, Position)>, _: bool) {
+        let Some(open) = &mut self.open else { return };
+
+        for (id, position) in positions {
+            let Some(Ok(index)) = id.strip_prefix(SPLIT_PREFIX).map(str::parse) else { continue };
+            put(&mut open.saved, index, position.cursor);
+        }
+    }
+
     fn discover(&mut self) -> Result<Discovery<Position>> {
         let splits = self.open.as_ref().ok_or("the source is not open")?.splits;
-        let split = |task| Split::new(format!("task-{task}"), Position::default()).ordinal(task);
+        let split = |task| Split::new(format!("{SPLIT_PREFIX}{task}"), Position::default()).ordinal(task);
         Ok(Discovery::complete((0..splits).map(split).collect()))
     }
 
@@ -142,7 +168,13 @@ impl<S: Session> Source for BrokerSource<S> {
         if self.layout.decoder.needs_preparing() {
             open.shared.health.await_proof();
         }
-        open.shared.task.set_cursor(&from.cursor);
+
+        // The runtime loads this position after the others, so it may be newer.
+        let task = &open.shared.task;
+        put(&mut open.saved, task.index, from.cursor.clone());
+        task.set_cursor(&from.cursor);
+        *task.stored_saved_cursors() = Some(std::mem::take(&mut open.saved));
+
         let reader = Reader::<S> {
             options: self.options.clone(),
             layout: self.layout.clone(),

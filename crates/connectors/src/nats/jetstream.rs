@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use async_nats::jetstream::consumer::pull::{BatchConfig, Config};
@@ -13,12 +14,12 @@ use async_nats::jetstream::stream::{self, ConsumerErrorKind, DiscardPolicy, Rete
 use async_nats::{Message, StatusCode, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use squall::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::cursor::{Cursor, Predecessors};
 use super::delivery::Delivery;
 use super::link::{Link, STREAM_INFO, closed, failed};
 use super::note::Note;
@@ -37,36 +38,12 @@ const PULL_SILENCE: Duration = Duration::from_secs(2);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// [`Watch`](crate::broker::Watch) gives up on a request before the client does.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time for which a task lets the others connect after a stop. They could not tell its messages from a dead task's.
+/// The time for which a task lets the others connect. They could not tell its messages from a dead task's.
 const START_PAUSE: Duration = Duration::from_secs(1);
 /// The time for which a stopping task waits for each request that only serves its note.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// JetStream's error code for a consumer that its stream does not have.
 const CONSUMER_NOT_FOUND: u64 = 10_014;
-
-/// The consumer as the task last saw it. Times are in nanoseconds since 1970.
-#[derive(Serialize, Deserialize)]
-struct Cursor {
-    /// The names of the stream and the consumer.
-    name: String,
-    created: u64,
-    progress: Progress,
-    /// The time at which the newest message that the task has read was stored.
-    newest: Option<u64>,
-    /// Releases before 0.5 did not store it.
-    #[serde(default)]
-    settled: Option<Settled>,
-    /// See [`Limits::oldest`]. It applies to the messages that are not settled.
-    #[serde(default)]
-    oldest: Option<u64>,
-    /// The redeliveries that the task has received since `progress`.
-    #[serde(default)]
-    repeats: u64,
-    /// Whether no message after `settled` is acknowledged until a later position is saved. Such a message is then lost
-    /// if it is gone, even from a stream that removes acknowledged messages.
-    #[serde(default)]
-    covers_acks: bool,
-}
 
 /// The state of the server at one check.
 struct Snapshot {
@@ -77,6 +54,8 @@ struct Snapshot {
     /// See [`Limits::oldest`].
     oldest: Option<u64>,
     note: Option<Note>,
+    /// Whether the stream can be purged, and also removes acknowledged messages. The two leave the same traces.
+    hides_purges: bool,
 }
 
 pub(super) struct Puller {
@@ -128,12 +107,13 @@ async fn get_or_create_consumer(
     handle: &Stream<()>,
     options: &NatsSourceOptions,
     deliver_policy: DeliverPolicy,
+    removed: u64,
 ) -> Result<PullConsumer, Fault> {
     let (stream, name) =
         (options.stream.as_deref().unwrap_or_default(), options.consumer.as_deref().unwrap_or_default());
     let config = Config {
         durable_name: Some(name.to_owned()),
-        description: Some(Note::first_description()),
+        description: Some(Note::first_description(removed)),
         filter_subject: options.subject.clone().unwrap_or_default(),
         deliver_policy,
         ack_policy: AckPolicy::Explicit,
@@ -161,6 +141,17 @@ async fn get_or_create_consumer(
         return Ok(consumer);
     };
     Err(Fault::setup(format!("the consumer `{name}` {flaw}; change it, or choose a new name for `consumer`")))
+}
+
+/// Returns `None` if the user may not see the stream.
+async fn stream_info(link: &Link, stream: &Stream<()>) -> Result<Option<stream::Info>, Fault> {
+    let info = link.if_permitted(Box::pin(stream.get_info()));
+    link.guard(async { info.await.transpose().map_err(failed) }).await
+}
+
+/// Returns the sequence up to which the stream has removed all messages.
+const fn removed_from(stream: &stream::Info) -> u64 {
+    stream.state.first_sequence.saturating_sub(1)
 }
 
 fn nanos(time: impl Into<SystemTime>) -> u64 {
@@ -216,23 +207,36 @@ impl Puller {
         task.cursor::<Cursor>().filter(|cursor| cursor.name == self.name)
     }
 
+    /// Returns the tasks that the first check of a session accounts for. After that of a run, it is the task itself.
+    fn predecessors(&self, task: &Task) -> Predecessors {
+        let Some(mut saved) = task.saved_cursors::<Cursor>() else {
+            return Predecessors { cursors: vec![self.cursor(task)], were_several: task.tasks > 1 };
+        };
+
+        for cursor in &mut saved {
+            cursor.take_if(|cursor| cursor.name != self.name);
+        }
+        Predecessors::select(saved, task.index, task.tasks)
+    }
+
     async fn observe(&self, task: &Task) -> Result<Snapshot, Fault> {
         // A removal moves the floor. A recovery must not see that floor without the removal.
         let may_recover = self.unacked.borrow().as_ref().is_none_or(Unacked::is_recovering);
         let earlier = if may_recover { Some(self.info().await?) } else { None };
 
-        let stream = self.link.if_permitted(Box::pin(self.stream.get_info()));
-        let stream = self.link.guard(async { stream.await.transpose().map_err(failed) }).await?;
+        let stream = stream_info(&self.link, &self.stream).await?;
         let info = self.info().await?;
+        let predecessors = self.predecessors(task);
 
         let now = task.clock.now().micros().unsigned_abs() * 1_000;
         let limits = stream.as_ref().and_then(limits_of);
         let oldest = limits.and_then(|limits| limits.oldest(now));
-        let unsettled_since = self.cursor(task).and_then(|cursor| cursor.oldest).or(oldest).unwrap_or_default();
+        let unsettled_since = predecessors.oldest().or(oldest).unwrap_or_default();
         let may_discard = limits.is_none_or(|limits| limits.may_discard(unsettled_since, now));
+        let hides_purges = limits.is_some() && stream.as_ref().is_some_and(|stream| !stream.config.deny_purge);
 
         let state = stream.map(|stream| StreamState {
-            removed: stream.state.first_sequence.saturating_sub(1),
+            removed: removed_from(&stream),
             last: stream.state.last_sequence,
             may_discard,
         });
@@ -240,10 +244,10 @@ impl Puller {
         let observation =
             Observation { stream: state, consumer: progress_of(&info), is_filtered, is_shared: task.tasks > 1 };
 
-        // A recovery counts the messages that return, so it needs no such promise from the position.
+        // A single task counts the messages that return in a recovery, so only the first check relies on the position.
         let is_first_check = self.unacked.borrow().is_none();
-        let covers_acks = self.cursor(task).is_some_and(|cursor| cursor.covers_acks);
-        let knows_acks = saves_before_acks(task) && (covers_acks || !is_first_check);
+        let knows_acks =
+            if is_first_check { saves_before_acks(task) && predecessors.cover_acks() } else { task.tasks == 1 };
 
         let earlier = earlier.as_ref().unwrap_or(&info);
         let acks = Acks {
@@ -259,14 +263,22 @@ impl Puller {
         // The configuration, and the note with it, may have been copied from another consumer.
         let note = info.config.description.as_deref().and_then(Note::parse);
         let note = note.filter(|note| observation.progress().follows(note.progress));
-        Ok(Snapshot { observation, acks, created: nanos(info.created), oldest, note })
+        Ok(Snapshot { observation, acks, created: nanos(info.created), oldest, note, hides_purges })
     }
 
     async fn check_at_start(&self, options: &NatsSourceOptions, task: &Task) -> Result<(), Fault> {
-        let Snapshot { observation, note, .. } = self.check_losses(task).await?;
+        let predecessors = self.predecessors(task);
+        let snapshot = self.check_losses(task).await?;
+        let Snapshot { observation, note, .. } = snapshot;
+
+        if task.index == 0 && !task.has_connected.load(Relaxed) {
+            self.warn_of_blind_spots(task, &snapshot, &predecessors);
+        }
 
         let is_first = note.is_some_and(|note| note.progress.deliveries == observation.consumer.deliveries);
-        if observation.is_shared && is_first && observation.consumer.deliveries > 0 {
+        let follows_stop = is_first && observation.consumer.deliveries > 0;
+        let is_new_task = predecessors.cursors.is_empty();
+        if observation.is_shared && (follows_stop || is_new_task) {
             self.hold.set(self.hold.get().max(Some(Instant::now() + START_PAUSE)));
         }
 
@@ -279,6 +291,30 @@ impl Puller {
             task.logger.warn(&advice);
         }
         Ok(())
+    }
+
+    /// Warns of the losses that the source cannot detect.
+    fn warn_of_blind_spots(&self, task: &Task, snapshot: &Snapshot, predecessors: &Predecessors) {
+        let Snapshot { acks, note, hides_purges, .. } = snapshot;
+        let name = &self.name;
+        let may_have_crashed = acks.consumer.deliveries > note.map_or(0, |note| note.progress.deliveries);
+
+        let sees_purges = saves_before_acks(task) && (predecessors.cover_acks() || !may_have_crashed);
+        if *hides_purges && !sees_purges {
+            task.logger.warn(&format!(
+                "the stream of the consumer {name} removes acknowledged messages, so a purge of a dead task's messages \
+                 can look like their acknowledgement, and `on_loss` then does not apply; set the stream's `deny_purge`"
+            ));
+        }
+
+        let lacks_position = predecessors.settled().any(|settled| settled.is_none());
+        let discarded = acks.discarded(note.map_or(0, |note| note.settled), acks.consumer.sequence);
+        if lacks_position && may_have_crashed && discarded > 0 && !self.has_lost.get() {
+            task.logger.warn(&format!(
+                "the source has no saved position, so it cannot tell whether the messages that the consumer {name} has \
+                 delivered were processed before the stream removed them; if an earlier run crashed, check for missing rows"
+            ));
+        }
     }
 
     /// Looks for a loss since the last call, and updates the cursor.
@@ -294,7 +330,7 @@ impl Puller {
         }
 
         let unread = self.lost_unread(&snapshot, known.as_ref());
-        let unacked = self.lost_unacked(&snapshot, known.as_ref());
+        let unacked = self.lost_unacked(task, &snapshot);
         Box::pin(self.report(task, unread, unacked)).await?;
 
         let unacked = self.unacked.borrow();
@@ -309,6 +345,7 @@ impl Puller {
             oldest: earlier.or(snapshot.oldest),
             repeats: self.repeats.borrow().unchecked(),
             covers_acks: saves_before_acks(task) && !is_recovering,
+            tasks: task.tasks,
         });
         Ok(snapshot)
     }
@@ -331,14 +368,19 @@ impl Puller {
     }
 
     /// Counts the messages that were removed after a delivery to an earlier session.
-    fn lost_unacked(&self, snapshot: &Snapshot, known: Option<&Cursor>) -> Lost {
+    fn lost_unacked(&self, task: &Task, snapshot: &Snapshot) -> Lost {
+        let Snapshot { observation, acks, created, note, .. } = snapshot;
         let mut unacked = self.unacked.borrow_mut();
         let at_most = match &mut *unacked {
-            Some(unacked) => unacked.check(&snapshot.acks, Instant::now()),
+            Some(unacked) => unacked.check(acks, Instant::now()),
             None => {
-                let saved = known.and_then(|known| known.settled);
-                let (started, lost) =
-                    Unacked::start(saved, snapshot.note, snapshot.observation.is_shared, &snapshot.acks);
+                let mut predecessors = self.predecessors(task);
+                for cursor in &mut predecessors.cursors {
+                    cursor.take_if(|it| !observation.consumer.continues(it.progress, it.created == *created));
+                }
+
+                let inherited = Settled::inherited(&predecessors, *note, acks);
+                let (started, lost) = Unacked::start(inherited, *note, observation.is_shared, acks);
                 *unacked = Some(started);
                 lost
             }
@@ -480,6 +522,8 @@ impl Session for Puller {
     /// The message's reply subject.
     type Receipt = Subject;
 
+    const NEEDS_SAVED_CURSORS: bool = true;
+
     fn server(options: &NatsSourceOptions) -> String {
         options.client.server()
     }
@@ -508,7 +552,9 @@ impl Session for Puller {
             task.lose(&replaced(&name), 0)?;
         }
         let policy = deliver_policy(options, deleted.as_ref())?;
-        let consumer = link.guard(get_or_create_consumer(&stream, options, policy)).await?;
+        let before = if is_missing { stream_info(&link, &stream).await? } else { None };
+        let removed = before.as_ref().map_or(0, removed_from);
+        let consumer = link.guard(get_or_create_consumer(&stream, options, policy, removed)).await?;
         if let Some(cursor) = deleted {
             // The new consumer is no further loss.
             task.set_cursor(&Cursor {

@@ -1,5 +1,6 @@
 //! A source and a sink for NATS, with or without JetStream.
 
+mod cursor;
 mod delivery;
 mod facts;
 mod jetstream;

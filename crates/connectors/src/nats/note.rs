@@ -27,9 +27,10 @@ pub(super) struct Note {
 }
 
 impl Note {
-    /// Returns the description of a new consumer. It covers the time until a task has saved a position.
-    pub(super) fn first_description() -> String {
-        Self { progress: Progress { sequence: 0, deliveries: 0, pending: 0 }, settled: 0 }.description()
+    /// Returns the description of a new consumer, whose stream has removed the sequences up to `removed`. It covers the
+    /// time until a task has saved a position.
+    pub(super) fn first_description(removed: u64) -> String {
+        Self { progress: Progress { sequence: 0, deliveries: 0, pending: 0 }, settled: removed }.description()
     }
 
     fn description(self) -> String {

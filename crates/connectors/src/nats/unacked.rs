@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::cursor::Predecessors;
 use super::delivery::Delivery;
 use super::note::Note;
 use super::retention::Progress;
@@ -23,33 +24,51 @@ pub(super) struct Settled {
     pub sequence: u64,
     /// The number of a delivery.
     pub delivery: u64,
+    /// The task receives no message up to this sequence after the position. With several tasks, it can lie before
+    /// `sequence`, because the task may yet receive the older messages of another.
+    pub floor: u64,
 }
 
 impl Settled {
-    /// Returns the start of a task that has no saved position.
-    fn without_position(note: Option<Note>, is_shared: bool, acks: &Acks) -> Self {
-        let Progress { sequence, deliveries, .. } = acks.consumer;
-        let all = Self { sequence, delivery: deliveries };
-
-        // Nothing tells the messages of a dead task from those of running ones.
-        if is_shared && acks.unacked > 0 {
-            return all;
-        }
-
-        // A task acknowledges in order, so a floor above the removed messages shows that those were processed.
-        if let Some(note) = note
-            && acks.removed >= Some(acks.floor)
-        {
-            let since_note = deliveries.saturating_sub(note.progress.deliveries);
-            return Self { sequence: sequence.saturating_sub(since_note), delivery: note.progress.deliveries };
-        }
-
-        if acks.unacked == 0 { all } else { Self { sequence: acks.floor, delivery: 0 } }
+    /// Returns the point of a task that receives only later sequences.
+    fn at(sequence: u64, delivery: u64) -> Self {
+        Self { sequence, delivery, floor: sequence }
     }
 
-    fn advance(&mut self, sequence: u64, delivery: u64) {
-        self.sequence = self.sequence.max(sequence);
-        self.delivery = self.delivery.max(delivery);
+    /// Returns the point of a task that has saved no position. `was_shared` tells that there may have been others.
+    fn without_position(note: Option<Note>, was_shared: bool, acks: &Acks) -> Self {
+        let Progress { sequence, deliveries, .. } = acks.consumer;
+
+        // A single task acknowledges in order, so a floor above the removed messages shows that those were processed.
+        if let Some(note) = note
+            && (was_shared || acks.removed >= Some(acks.floor))
+        {
+            let since_note = deliveries.saturating_sub(note.progress.deliveries);
+            return Self::at(sequence.saturating_sub(since_note), note.progress.deliveries);
+        }
+
+        if acks.unacked == 0 { Self::at(sequence, deliveries) } else { Self::at(acks.floor, 0) }
+    }
+
+    /// Returns the point that the predecessors of a task have all reached, unless it has none.
+    pub(super) fn inherited(predecessors: &Predecessors, note: Option<Note>, acks: &Acks) -> Option<Self> {
+        let unsaved = Self::without_position(note, predecessors.were_several, acks);
+        predecessors.settled().map(|saved| saved.unwrap_or(unsaved)).reduce(|one, other| Self {
+            sequence: one.sequence.min(other.sequence),
+            delivery: one.delivery.min(other.delivery),
+            floor: one.floor.min(other.floor),
+        })
+    }
+
+    fn advance(&mut self, to: Self) {
+        self.sequence = self.sequence.max(to.sequence);
+        self.delivery = self.delivery.max(to.delivery);
+        self.floor = self.floor.max(to.floor);
+    }
+
+    /// Settles all messages up to `sequence`.
+    fn pass(&mut self, sequence: u64) {
+        self.advance(Self::at(sequence, 0));
     }
 }
 
@@ -71,11 +90,27 @@ pub(super) struct Acks {
 
 impl Acks {
     /// Counts the sequences after `start` and up to `end` that the stream may have discarded.
-    fn discarded(&self, start: u64, end: u64) -> u64 {
+    pub(super) fn discarded(&self, start: u64, end: u64) -> u64 {
         if !self.may_discard {
             return 0;
         }
         self.removed.unwrap_or(self.floor).min(end).saturating_sub(start)
+    }
+
+    /// Returns `true` if the server has dropped messages up to `end` without an acknowledgement. Some servers forget all
+    /// unacknowledged messages at a purge, even those that it has spared.
+    fn has_forgotten(&self, end: u64) -> bool {
+        !self.is_filtered && self.unacked == 0 && self.floor < end
+    }
+
+    /// Returns the point after which all later deliveries lie.
+    fn reached(&self, is_shared: bool) -> Settled {
+        let Progress { sequence, deliveries, .. } = self.consumer;
+        let mut reached = Settled::at(sequence, deliveries);
+        if is_shared && self.unacked > 0 {
+            reached.floor = self.floor.max(self.removed.unwrap_or_default()).min(sequence);
+        }
+        reached
     }
 
     /// Returns `true` if a message after `settled` may have had its last delivery.
@@ -113,31 +148,28 @@ pub(super) struct Unacked {
 }
 
 impl Unacked {
-    /// Starts a session. Also returns the number of messages that may have been lost since `saved`.
-    pub(super) fn start(saved: Option<Settled>, note: Option<Note>, is_shared: bool, acks: &Acks) -> (Self, u64) {
+    /// Starts a session. Also returns the number of messages that may have been lost since the `inherited` point.
+    pub(super) fn start(inherited: Option<Settled>, note: Option<Note>, is_shared: bool, acks: &Acks) -> (Self, u64) {
         let Progress { sequence: end, deliveries, .. } = acks.consumer;
-        let mut settled = saved.unwrap_or_else(|| Settled::without_position(note, is_shared, acks));
-        settled.advance(note.map_or(0, |note| note.settled), 0);
+        let mut settled = inherited.unwrap_or_else(|| acks.reached(is_shared));
+        settled.pass(note.map_or(0, |note| note.settled));
 
         let mut lost = 0;
         let mut recovery = None;
-        if settled.sequence < end && settled.delivery < deliveries {
-            lost = acks.discarded(settled.sequence, end);
-
-            // Some servers forget all unacknowledged messages at a purge, even those that it has spared.
-            let has_forgotten = !is_shared && !acks.is_filtered && acks.unacked == 0 && acks.floor < end;
-            if has_forgotten {
-                lost += end.saturating_sub(acks.floor.max(settled.sequence + lost));
+        if settled.floor < end && settled.delivery < deliveries {
+            lost = acks.discarded(settled.floor, end);
+            if acks.has_forgotten(end) {
+                lost += end.saturating_sub(acks.floor.max(settled.floor + lost));
             }
             if acks.may_have_given_up(settled) {
-                lost = end - settled.sequence;
+                lost = end - settled.floor;
             }
 
-            settled.advance(acks.floor.max(settled.sequence + lost), 0);
+            settled.pass(acks.floor.max(settled.floor + lost));
             recovery = (acks.unacked > 0).then_some(Recovery { end, awaited: acks.unacked });
         }
         if recovery.is_none() {
-            settled.advance(end, deliveries);
+            settled.advance(acks.reached(is_shared));
         }
 
         let unacked = Self {
@@ -163,11 +195,13 @@ impl Unacked {
     }
 
     pub(super) fn begin_pull(&mut self) {
-        self.pulled.advance(self.checked.sequence, self.checked.delivery);
+        self.pulled.advance(self.checked);
     }
 
     pub(super) fn receive(&mut self, delivery: Delivery) {
-        self.pulled.advance(delivery.sequence, delivery.number);
+        let floor = if self.is_shared { 0 } else { delivery.sequence };
+        self.pulled.advance(Settled { sequence: delivery.sequence, delivery: delivery.number, floor });
+
         if let Some(recovery) = &mut self.recovery
             && delivery.sequence <= recovery.end
         {
@@ -179,13 +213,13 @@ impl Unacked {
     pub(super) fn end_pull(&mut self) {
         self.recovery.take_if(|recovery| recovery.awaited == 0);
         if self.recovery.is_none() {
-            self.settled.advance(self.pulled.sequence, self.pulled.delivery);
+            self.settled.advance(self.pulled);
         }
     }
 
     /// Returns the number of messages of the recovery that may have been lost since the last call.
     pub(super) fn check(&mut self, acks: &Acks, now: Instant) -> u64 {
-        self.checked.advance(acks.consumer.sequence, acks.consumer.deliveries);
+        self.checked.advance(acks.reached(self.is_shared));
 
         let is_overtaken = self.is_stalled && acks.discarded(self.floor, u64::MAX) > 0;
         if is_overtaken {
@@ -193,7 +227,7 @@ impl Unacked {
         }
 
         self.watch_floor(acks, now);
-        self.recover(acks, is_overtaken)
+        self.recover(acks)
     }
 
     fn watch_floor(&mut self, acks: &Acks, now: Instant) {
@@ -207,14 +241,15 @@ impl Unacked {
         self.floor = acks.floor;
     }
 
-    fn recover(&mut self, acks: &Acks, is_overtaken: bool) -> u64 {
+    fn recover(&mut self, acks: &Acks) -> u64 {
         let Some(Recovery { end, awaited: awaited @ 1.. }) = self.recovery else { return 0 };
-        let discarded = acks.discarded(self.settled.sequence, end);
+        let start = self.settled.floor;
+        let discarded = if acks.has_forgotten(end) { end.saturating_sub(start) } else { acks.discarded(start, end) };
         let is_over = acks.unacked == 0 || acks.floor >= end || acks.removed >= Some(end);
 
         let lost = if self.is_shared {
-            // Other tasks may have processed the messages, but then the floor would have moved.
-            if is_overtaken { discarded } else { 0 }
+            // Other tasks may have processed the messages since the last check, but nothing shows that.
+            discarded
         } else if is_over {
             discarded.min(awaited)
         } else if discarded > 0 {
@@ -224,7 +259,7 @@ impl Unacked {
             0
         };
 
-        self.settled.advance(acks.floor.max(self.settled.sequence + lost).min(end), 0);
+        self.settled.pass(acks.floor.max(start + lost).min(end));
         if is_over {
             self.recovery = None;
         }
@@ -238,7 +273,7 @@ impl Unacked {
         if self.is_shared {
             return self.overtaken_at.unwrap_or(acked);
         }
-        if self.is_recovering() { self.settled.sequence } else { acked }
+        if self.is_recovering() { self.settled.floor } else { acked }
     }
 }
 
@@ -246,7 +281,7 @@ impl Unacked {
 mod tests {
     use super::*;
 
-    const SAVED: Option<Settled> = Some(Settled { sequence: 100, delivery: 100 });
+    const SAVED: Option<Settled> = Some(Settled { sequence: 100, delivery: 100, floor: 100 });
 
     /// Observes a consumer that has delivered 110 messages.
     fn acks(floor: u64, removed: u64) -> Acks {
@@ -301,6 +336,17 @@ mod tests {
     }
 
     #[test]
+    fn messages_that_the_server_forgets_are_lost() {
+        let forgotten = Acks { unacked: 0, may_discard: false, ..acks(100, 90) };
+        for is_shared in [false, true] {
+            assert_eq!(Unacked::start(SAVED, None, is_shared, &forgotten).1, 10);
+
+            let (mut unacked, _) = Unacked::start(SAVED, None, is_shared, &acks(100, 0));
+            assert_eq!(unacked.check(&forgotten, Instant::now()), 10);
+        }
+    }
+
+    #[test]
     fn newer_messages_settle_nothing_during_a_recovery() {
         let (mut unacked, _) = Unacked::start(SAVED, None, false, &acks(100, 100));
         redeliver(&mut unacked, 111..=120);
@@ -309,12 +355,29 @@ mod tests {
     }
 
     #[test]
+    fn a_position_covers_the_older_messages_of_other_tasks() {
+        let (mut unacked, _) = Unacked::start(None, None, true, &acks(100, 100));
+        redeliver(&mut unacked, 101..=102);
+
+        let consumer = Progress { sequence: 110, deliveries: 120, pending: 0 };
+        let removed = Acks { consumer, ..acks(110, 110) };
+        assert_eq!(Unacked::start(Some(unacked.settled()), None, true, &removed).1, 10);
+    }
+
+    #[test]
+    fn with_several_tasks_a_recovery_reports_the_messages_that_were_unacknowledged_at_the_last_check() {
+        let now = Instant::now();
+        for (floor, lost) in [(100, 10), (104, 6), (110, 0)] {
+            let (mut unacked, _) = Unacked::start(SAVED, None, true, &acks(100, 100));
+
+            assert_eq!(unacked.check(&acks(floor, 100), now), 0);
+            assert_eq!(unacked.check(&acks(110, 110), now), lost);
+        }
+    }
+
+    #[test]
     fn with_several_tasks_only_a_stalled_floor_is_overtaken() {
         let now = Instant::now();
-
-        let (mut recovering, _) = Unacked::start(SAVED, None, true, &acks(100, 100));
-        assert_eq!(recovering.check(&acks(110, 110), now), 10);
-
         for (waited, settled) in [(Duration::ZERO, 110), (STALL, 100)] {
             let (mut unacked, _) = Unacked::start(None, None, true, &acks(100, 100));
             for (acks, now) in [(acks(100, 100), now), (acks(100, 100), now + waited), (acks(110, 110), now + waited)] {

@@ -1,5 +1,7 @@
 //! Messages that disappear from a JetStream stream, against a real server.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull;
@@ -9,12 +11,13 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use squall_test_servers::Broker;
 
-use super::nats::{consumer_info, publish, set_limit, source, stream_reader, with_client};
+use super::nats::{consumer_info, create_stream, publish, set_limit, source, stream_reader, with_client};
 use super::{reader, wait_for_ids};
 use crate::job::{Job, id_lines, ids, run_cases};
 
 const REPORT: &str = "SQ9012";
 const UNACKED: &str = "messages were removed before the consumer";
+const PURGE_WARNING: &str = "set the stream's `deny_purge`";
 
 #[test]
 fn every_loss_is_reported_once() {
@@ -31,12 +34,25 @@ fn every_loss_is_reported_once() {
 }
 
 #[test]
+fn rescales_second_crashes_and_purges_hide_no_loss() {
+    run_cases!(&Broker::nats(None);
+        messages_of_a_task_that_a_rescale_removes,
+        messages_that_are_discarded_after_a_second_crash,
+        a_purge_of_a_work_queue_before_a_redelivery,
+        a_work_queue_that_can_be_purged_causes_a_warning,
+        a_crash_without_a_position_or_a_note_causes_a_warning,
+    );
+}
+
+#[test]
 fn no_loss_is_reported_without_one() {
     run_cases!(&Broker::nats(None);
         tasks_that_keep_up_with_a_capped_stream,
         redelivered_messages_that_are_then_discarded,
         a_kill_with_a_work_queue,
         kills_with_a_work_queue_and_checkpoints,
+        kills_and_rescales_that_lose_nothing,
+        a_rescale_long_after_another,
     );
 }
 
@@ -232,6 +248,166 @@ fn messages_that_have_had_their_last_delivery(broker: &Broker) {
 
     let error = kill(read_then_stall(broker, "once", job)).run().unwrap_err();
     assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
+/// Returns `true` if a file below `path` contains `text`.
+fn contains(path: &Path, text: &str) -> bool {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| contains(&entry.path(), text)),
+        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(text),
+    }
+}
+
+fn wait_for_position(job: &Job, text: &str) {
+    job.wait_until("a saved position", |job| contains(&job.path("state"), text));
+}
+
+fn messages_of_a_task_that_a_rescale_removes(broker: &Broker) {
+    let mut job = stream_reader(broker, "shrunk", 0..3, json!({}));
+    job.spec.tasks = Some(4);
+    job.spec.durable = true;
+    job.start();
+    wait_for_ids(&job, 0..3);
+    job.stop();
+
+    job.spec.gated = true;
+    job.start();
+    job.wait_until("the pulls", |_| consumer_info(broker, "shrunk").num_waiting == 4);
+    publish(broker, "shrunk", &id_lines([3]));
+    job.wait_until("the delivery", |job| job.metric("failed") > Some(0));
+
+    // The positions of the other tasks pass the message, so only that of its own task shows the loss.
+    purge(broker, "shrunk");
+    wait_for_position(&job, r#""floor":4"#);
+
+    let mut job = kill(job);
+    job.spec.tasks = Some(1);
+    job.start();
+    fail_twice_then_skip(broker, "shrunk", &mut job);
+}
+
+fn messages_that_are_discarded_after_a_second_crash(broker: &Broker) {
+    let mut job = stream_reader(broker, "twice", 0..3, json!({ "ack_wait": "5m" }));
+    job.spec.tasks = Some(2);
+    let mut job = killed_without_a_position(broker, "twice", job);
+
+    job.spec.durable = true;
+    publish(broker, "twice", &id_lines([3]));
+    job.start();
+    wait_for_ids(&job, 3..4);
+    wait_for_position(&job, r#""deliveries":4"#);
+    job.kill();
+
+    trim(broker, "twice", 1);
+    job.start();
+    fail_twice_then_skip(broker, "twice", &mut job);
+}
+
+fn purge(broker: &Broker, stream: &str) {
+    with_client(broker, async |_, context| context.get_stream(stream).await.unwrap().purge().await.unwrap());
+}
+
+fn a_purge_of_a_work_queue_before_a_redelivery(broker: &Broker) {
+    configure_work_queue(broker, "awaited", 0, false);
+    publish(broker, "awaited", &id_lines(0..3));
+    let job = reader(source(broker, "awaited"), json!({ "ack_wait": "5m" }));
+    let mut job = kill(read_then_stall(broker, "awaited", job));
+
+    publish(broker, "awaited", &id_lines([6]));
+    job.start();
+    job.wait_until("the newer row", |job| ids(&job.rows()).contains(&6));
+
+    purge(broker, "awaited");
+    let error = job.wait().unwrap_err();
+    assert!(error.contains(&format!("up to 3 {UNACKED}")), "{error}");
+}
+
+fn a_work_queue_that_can_be_purged_causes_a_warning(broker: &Broker) {
+    configure_work_queue(broker, "warned", 0, false);
+    let mut job = reader(source(broker, "warned"), json!({ "on_loss": "fail" }));
+
+    let runs = [(1, true, false, 0), (1, false, false, 1), (2, true, false, 1), (2, false, true, 0)];
+    for (id, (tasks, checkpoints, deny_purge, warnings)) in (0..).zip(runs) {
+        with_client(broker, async |_, context| {
+            let config = context.get_stream("warned").await.unwrap().cached_info().config.clone();
+            context.update_stream(stream::Config { deny_purge, ..config }).await.unwrap();
+        });
+        publish(broker, "warned", &id_lines([id]));
+
+        job.spec.tasks = Some(tasks);
+        job.spec.checkpoints = checkpoints;
+        job.start();
+        job.wait_until("the row", |job| ids(&job.rows()).contains(&id));
+        job.wait_until("the pulls", |_| consumer_info(broker, "warned").num_waiting == tasks as usize);
+        job.stop();
+        assert_eq!(job.log().matches(PURGE_WARNING).count(), warnings, "{}", job.log());
+    }
+}
+
+fn a_crash_without_a_position_or_a_note_causes_a_warning(broker: &Broker) {
+    let job = stream_reader(broker, "own", 0..3, json!({}));
+    let description = Some("Orders for the review team".to_owned());
+    let config = pull::Config { durable_name: Some("squall".to_owned()), description, ..Default::default() };
+    with_client(broker, async |_, context| drop(context.create_consumer_on_stream(config, "own").await.unwrap()));
+    let mut job = killed_without_a_position(broker, "own", job);
+
+    purge(broker, "own");
+    job.start();
+    job.wait_until("the warning", |job| job.log().contains("has no saved position"));
+}
+
+fn kills_and_rescales_that_lose_nothing(broker: &Broker) {
+    create_stream(broker, "spared");
+    configure_work_queue(broker, "spared_queue", 0, false);
+
+    for (stream, is_durable) in [("spared", false), ("spared_queue", true)] {
+        // Messages that were removed before the consumer existed are no loss.
+        publish(broker, stream, &id_lines(0..3));
+        purge(broker, stream);
+
+        let mut job = reader(source(broker, stream), json!({ "ack_wait": "1s", "on_loss": "fail" }));
+        job.spec.durable = is_durable;
+        job.spec.gated = true;
+        publish(broker, stream, &id_lines(0..3));
+        for tasks in [3, 2, 1] {
+            job.spec.tasks = Some(tasks);
+            job.start();
+            job.wait_until("a delivery", |job| job.metric("failed") > Some(0));
+            job.kill();
+            assert!(!job.log().contains(UNACKED), "{}", job.log());
+        }
+
+        job.spec.tasks = Some(2);
+        job.open_gate();
+        job.start();
+        wait_for_ids(&job, 0..3);
+        job.stop();
+    }
+}
+
+fn a_rescale_long_after_another(broker: &Broker) {
+    let mut job = stream_reader(broker, "regrown", 0..3, json!({ "on_loss": "fail" }));
+    job.spec.durable = true;
+    job.spec.tasks = Some(2);
+    job.start();
+    wait_for_ids(&job, 0..3);
+    wait_for_position(&job, r#""tasks":2"#);
+    job.stop();
+
+    // The position of the second task stays behind these messages.
+    job.spec.tasks = Some(1);
+    publish(broker, "regrown", &id_lines(3..6));
+    job.start();
+    wait_for_position(&job, r#""floor":6"#);
+    job.kill();
+    purge(broker, "regrown");
+
+    job.spec.tasks = Some(2);
+    publish(broker, "regrown", &id_lines([6]));
+    job.start();
+    wait_for_ids(&job, 0..7);
+    job.wait_until("the pulls", |_| consumer_info(broker, "regrown").num_waiting == 2);
+    job.stop();
 }
 
 fn a_kill_with_a_work_queue(broker: &Broker) {
