@@ -44,8 +44,8 @@ impl Predecessors {
     /// Returns the predecessors of the task `index` among `tasks`. `saved` has the cursors of all tasks by index.
     ///
     /// A task succeeds the one with its index, and the first also succeeds those that a rescale has removed. Their
-    /// cursors stay saved, so the first task's cursor tells which tasks the last run had. If no task has saved a cursor,
-    /// the first accounts for all.
+    /// cursors can outlive later runs, so the first cursor tells which tasks the last run had. If no task has saved a
+    /// cursor, the first accounts for all.
     pub(super) fn select(mut saved: Vec<Option<Cursor>>, index: usize, tasks: usize) -> Self {
         let last_run = saved.iter().flatten().next().map_or(0, |cursor| cursor.tasks);
         let were_several = if last_run == 0 { saved.len().max(tasks) > 1 } else { last_run > 1 };

@@ -207,7 +207,7 @@ impl Puller {
         task.cursor::<Cursor>().filter(|cursor| cursor.name == self.name)
     }
 
-    /// Returns the tasks that the first check of a session accounts for. After that of a run, it is the task itself.
+    /// Returns the tasks that the first check of a session accounts for. After a reconnect, that is the task itself.
     fn predecessors(&self, task: &Task) -> Predecessors {
         let Some(mut saved) = task.saved_cursors::<Cursor>() else {
             return Predecessors { cursors: vec![self.cursor(task)], were_several: task.tasks > 1 };
@@ -302,8 +302,9 @@ impl Puller {
         let sees_purges = saves_before_acks(task) && (predecessors.cover_acks() || !may_have_crashed);
         if *hides_purges && !sees_purges {
             task.logger.warn(&format!(
-                "the stream of the consumer {name} removes acknowledged messages, so a purge of a dead task's messages \
-                 can look like their acknowledgement, and `on_loss` then does not apply; set the stream's `deny_purge`"
+                "the stream of the consumer {name} removes acknowledged messages, so a purge of a dead task's \
+                 messages can look like their acknowledgement, and `on_loss` then does not apply; set the stream's \
+                 `deny_purge`"
             ));
         }
 
@@ -311,8 +312,9 @@ impl Puller {
         let discarded = acks.discarded(note.map_or(0, |note| note.settled), acks.consumer.sequence);
         if lacks_position && may_have_crashed && discarded > 0 && !self.has_lost.get() {
             task.logger.warn(&format!(
-                "the source has no saved position, so it cannot tell whether the messages that the consumer {name} has \
-                 delivered were processed before the stream removed them; if an earlier run crashed, check for missing rows"
+                "the source has no saved position, so it cannot tell whether the messages that the consumer {name} \
+                 has delivered were processed before the stream removed them; if an earlier run crashed, check for \
+                 missing rows"
             ));
         }
     }

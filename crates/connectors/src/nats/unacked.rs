@@ -97,8 +97,8 @@ impl Acks {
         self.removed.unwrap_or(self.floor).min(end).saturating_sub(start)
     }
 
-    /// Returns `true` if the server has dropped messages up to `end` without an acknowledgement. Some servers forget all
-    /// unacknowledged messages at a purge, even those that it has spared.
+    /// Returns `true` if the server has dropped messages up to `end` without an acknowledgement. Some servers forget
+    /// all unacknowledged messages at a purge, even those that it has spared.
     fn has_forgotten(&self, end: u64) -> bool {
         !self.is_filtered && self.unacked == 0 && self.floor < end
     }

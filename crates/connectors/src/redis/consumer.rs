@@ -335,8 +335,9 @@ impl Consumer {
     fn warn_of_first_run(&self, task: &Task, progress: Progress) {
         let RedisSourceOptions { stream, group, on_loss, .. } = &self.options;
         let message = format!(
-            "the source has no saved position in `{stream}`, and the group `{group}` has no record of it, so input that \
-             was removed before now may be lost without a report; unless this is the first run, check for missing rows"
+            "the source has no saved position in `{stream}`, and the group `{group}` has no record of it, so input \
+             that was removed before now may be lost without a report; unless this is the first run, check for \
+             missing rows"
         );
 
         if *on_loss == OnLoss::Fail || progress.has_removals() {
