@@ -25,7 +25,7 @@ COPY --from=build /src/target/dist/squall /usr/bin/squall
 COPY --chmod=0755 deploy/docker/keep.sh /usr/bin/keep
 USER squall
 VOLUME /var/lib/squall
-EXPOSE 7400 7401 7500 7501
+EXPOSE 7400 7401 7432 7500 7501
 ENTRYPOINT ["/usr/bin/tini", "--", "/usr/bin/keep", "/usr/bin/squall"]
 CMD ["up"]
 

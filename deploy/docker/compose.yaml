@@ -38,7 +38,7 @@ services:
       dockerfile: deploy/docker/Dockerfile
     environment: { SQUALL_NAME: master-1, SQUALL_ADVERTISE: "master-1:7400", SQUALL_CONNECT: "master-1:7400" }
     volumes: ["./master.toml:/etc/squall/master.toml:ro", "master-1:/var/lib/squall"]
-    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401", "127.0.0.1:7432:7432"]
   master-2:
     <<: *master
     environment: { SQUALL_NAME: master-2, SQUALL_ADVERTISE: "master-2:7400" }

@@ -38,6 +38,8 @@ pub struct Member {
     pub address: String,
     /// The address of its metrics.
     pub http: String,
+    /// The address at which a master serves results over PostgreSQL's protocol.
+    pub postgres: String,
     /// The data directory.
     pub data_dir: PathBuf,
 }

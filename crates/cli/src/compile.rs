@@ -47,6 +47,7 @@ fn compile(request: &Request) -> Result<Compiled, InvalidFile> {
         files: &request.files,
         base_folder,
         sql_revision: request.sql_revision,
+        omits_results: request.omits_results,
         reset: &request.reset,
     };
     let workers: Vec<_> = request.workers.iter().map(|it| worker(&it.address, it.cpu_percent, &it.tags)).collect();

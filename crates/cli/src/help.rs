@@ -27,7 +27,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["status", "top", "topologies", "describe", "versions", "logs", "log-level", "tap", "alerts", "events"],
     ),
     ("Manage state", &["checkpoints", "savepoint", "state"]),
-    ("Run daemons", &["init", "join", "master", "worker", "node", "config"]),
+    ("Run daemons", &["init", "join", "master", "worker", "node", "serve", "config"]),
     (
         "Manage the cluster",
         &["workers", "drain", "undrain", "forget", "balance", "upgrade", "masters", "runtimes", "blobs"],

@@ -45,6 +45,9 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == squall_master::compile::ARGUMENT) {
         return if compile::run().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
+    if let Some(exit) = commands::results::run_as_child() {
+        return exit;
+    }
 
     let matches = help::grouped(Cli::command()).get_matches();
     let Cli { settings, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -250,7 +250,12 @@ impl State {
         let (scalings, rest) = STATES.optional(rest)?;
         let (registry, rest) = STATES.optional(rest)?;
         let (rollouts, rest) = STATES.optional(rest)?;
-        let (bucket, rest) = STATES.optional(rest)?;
+        let (last, rest) = if state.level() >= Supported::RESULT_TOKENS {
+            STATES.optional(rest)?
+        } else {
+            let (bucket, rest) = STATES.optional(rest)?;
+            (bucket.map(|bucket| (Some(bucket), crate::token::Scopes::new())), rest)
+        };
         let needs = match (&upgrades, &cells) {
             _ if registry.is_some() => Supported::REGISTRY,
             _ if scalings.is_some() => Supported::AUTOSCALING,
@@ -260,7 +265,7 @@ impl State {
         };
         if rest.is_empty()
             && state.level() >= needs
-            && bucket.is_none_or(|bucket| state.add_bucket(bucket))
+            && last.is_none_or(|(bucket, scopes)| state.add_last_section(bucket, scopes))
             && state.add_trailing_sections(changes, upgrades, slot_history, cells, scalings, registry)
             && rollouts.is_none_or(|rollouts| state.add_rollouts(rollouts))
         {

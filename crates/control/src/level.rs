@@ -16,7 +16,10 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(11);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(12);
+
+    /// The first level with tokens that can only read results.
+    pub const RESULT_TOKENS: FeatureLevel = FeatureLevel::new(12);
 
     /// The first level at which masters store large checkpoint files, and can keep them in a
     /// [bucket](crate::registry::Bucket).
@@ -133,6 +136,7 @@ impl Command {
             Self::Registry(command) => match **command {
                 RegistryCommand::RollOutSecret(_) | RegistryCommand::StepSecrets(_) => Supported::SECRET_TRIALS,
                 RegistryCommand::Bucket(_) => Supported::LARGE_FILES,
+                RegistryCommand::CreateResultToken(..) => Supported::RESULT_TOKENS,
                 _ => Supported::REGISTRY,
             },
             Self::Audit(Audit::Healing { .. } | Audit::HealingFailed { .. }) => Supported::HEALING,

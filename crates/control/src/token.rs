@@ -84,6 +84,9 @@ pub struct Token {
     pub expires_at: Option<UnixMillis>,
     /// The revision that created the token.
     pub revision: Revision,
+    /// If not empty, the token can only read these results, whatever its role. A later section of the state stores them.
+    #[serde(skip)]
+    pub results: Vec<String>,
 }
 
 impl Token {
@@ -92,6 +95,9 @@ impl Token {
         self.expires_at.is_none_or(|end| now < end)
     }
 }
+
+/// The results of each token that is limited to them.
+pub(crate) type Scopes = BTreeMap<TokenId, Vec<String>>;
 
 /// All tokens, indexed by ID and by hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +136,25 @@ impl Tokens {
     pub(crate) fn by_hash(&self, hash: &SecretHash) -> Option<(TokenId, &Token)> {
         let id = *self.by_hash.get(hash)?;
         Some((id, self.by_id.get(&id)?))
+    }
+
+    /// Returns the results of the tokens that have any.
+    pub(crate) fn scopes(&self) -> Scopes {
+        self.iter()
+            .filter(|(_, token)| !token.results.is_empty())
+            .map(|(id, token)| (id, token.results.clone()))
+            .collect()
+    }
+
+    /// Restores the result of [`scopes`](Self::scopes). Returns `false` if it cannot be one.
+    pub(crate) fn add_scopes(&mut self, scopes: Scopes) -> bool {
+        for (id, results) in scopes {
+            match self.by_id.get_mut(&id) {
+                Some(token) if !results.is_empty() => token.results = results,
+                _ => return false,
+            }
+        }
+        true
     }
 
     pub(crate) fn insert(&mut self, id: TokenId, token: Token) {

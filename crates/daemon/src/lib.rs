@@ -15,6 +15,7 @@ mod dns;
 mod handshake;
 pub mod http;
 mod machine;
+mod memory;
 mod peers;
 mod pending;
 mod probe;
@@ -26,7 +27,8 @@ pub use connector::Connector;
 pub use digest::Sha256;
 pub use handshake::{ClientConnection, accept_connections};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine, Network, Random};
-pub use peers::Peers;
+pub use memory::private_memory;
+pub use peers::{Peers, unix_channel};
 pub use probe::Prober;
 pub use sealing::SealingKey;
 

@@ -74,3 +74,19 @@ impl Peers {
             .connect_with_connector_lazy(connector)
     }
 }
+
+/// Returns a channel to a Unix socket, which connects lazily and reconnects as needed.
+pub fn unix_channel(path: std::path::PathBuf) -> Channel {
+    /// Streams that nobody reads must not use up the connection's window.
+    const CONNECTION_WINDOW: u32 = 1 << 30;
+    const STREAM_WINDOW: u32 = 256 << 10;
+
+    let connector = tower::service_fn(move |_| {
+        let path = path.clone();
+        async move { tokio::net::UnixStream::connect(path).await.map(TokioIo::new) }
+    });
+    Endpoint::from_static("http://squall")
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .connect_with_connector_lazy(connector)
+}

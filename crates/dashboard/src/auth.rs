@@ -33,14 +33,18 @@ impl FromRequestParts<Arc<App>> for Viewer {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Failure> {
-        let peer = parts.extensions.get::<Peer>().cloned();
-        let header = parts.headers.get(AUTHORIZATION).cloned();
-        // Without this condition, a cookie from an earlier cluster on this port would lock the viewer out.
-        let cookie = || cookie(&parts.headers, &app.site).filter(|_| app.backend.requires_token()).map(bearer);
-        let credentials = Credentials { authorization: header.or_else(cookie), peer };
+        let credentials = credentials(parts, &app.site, app.backend.requires_token());
         let principal = app.backend.authenticate(&credentials)?;
         Ok(Self { app: app.clone(), credentials, principal, _hold: parts.extensions.get().map(Holds::hold) })
     }
+}
+
+/// Returns the credentials that a request presents.
+pub(crate) fn credentials(parts: &Parts, site: &Site, requires_token: bool) -> Credentials {
+    let header = parts.headers.get(AUTHORIZATION).cloned();
+    // Without this condition, a cookie from an earlier cluster on this port would lock the viewer out.
+    let cookie = || cookie(&parts.headers, site).filter(|_| requires_token).map(bearer);
+    Credentials { authorization: header.or_else(cookie), peer: parts.extensions.get::<Peer>().cloned() }
 }
 
 /// A viewer with at least the operate role. The master checks the role too, but only after the body has been read.

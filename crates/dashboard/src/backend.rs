@@ -33,6 +33,9 @@ pub enum Backend {
     Local(Arc<dyn LocalRun>),
 }
 
+/// Serves gRPC requests in this process.
+pub type Grpc = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+
 /// A master's authentication and gRPC services, called in process.
 pub trait Gateway: Send + Sync + 'static {
     /// Returns `true` if callers must present a token or certificate.
@@ -70,6 +73,9 @@ pub trait LocalRun: Send + Sync + 'static {
     /// # Errors
     /// Fails if the topology has not started.
     fn views(&self, topology: &str) -> Result<BoxStream<'static, v1::ViewUpdate>, Status>;
+
+    /// Returns the `Results` service, if the run has results.
+    fn results(&self) -> Option<Grpc>;
 }
 
 /// An authenticated caller.
@@ -112,7 +118,7 @@ impl Credentials {
 /// An in-process gRPC channel that calls with one caller's credentials.
 #[derive(Clone)]
 pub(crate) struct Channel {
-    gateway: Arc<dyn Gateway>,
+    grpc: Grpc,
     credentials: Credentials,
 }
 
@@ -126,11 +132,15 @@ impl tower::Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.gateway.call(self.credentials.attach(request)).map(Ok).boxed()
+        (self.grpc)(self.credentials.attach(request)).map(Ok).boxed()
     }
 }
 
 impl Channel {
+    pub fn new(grpc: Grpc, credentials: Credentials) -> Self {
+        Self { grpc, credentials }
+    }
+
     pub fn topologies(&self) -> TopologiesClient<Self> {
         TopologiesClient::new(self.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
@@ -144,15 +154,39 @@ impl Channel {
     }
 }
 
+fn no_results() -> Status {
+    let failure = squall_proto::Failure {
+        grpc: tonic::Code::NotFound,
+        code: squall_types::codes::UNKNOWN_RESULT,
+        cause: "this run has no results".to_owned(),
+        next_step: "add a [result.NAME] section to the pipeline's file".to_owned(),
+        retry: squall_types::Retry::No,
+        leader: None,
+    };
+    failure.into()
+}
+
 type Items<T> = BoxStream<'static, Result<T, Status>>;
 
 impl Backend {
     /// Returns a channel to the cluster. Fails in a local run.
     pub(crate) fn channel(&self, credentials: &Credentials) -> Result<Channel, Failure> {
         match self {
-            Self::Cluster(gateway) => Ok(Channel { gateway: gateway.clone(), credentials: credentials.clone() }),
+            Self::Cluster(_) => Ok(Channel::new(self.grpc(), credentials.clone())),
             Self::Local(_) => Err(Failure::needs_cluster()),
         }
+    }
+
+    /// Returns the master's services, or the results of the local run.
+    pub(crate) fn grpc(&self) -> Grpc {
+        let backend = self.clone();
+        Arc::new(move |request| match &backend {
+            Self::Cluster(gateway) => gateway.call(request),
+            Self::Local(run) => match run.results() {
+                Some(results) => results(request),
+                None => std::future::ready(no_results().into_http()).boxed(),
+            },
+        })
     }
 
     pub(crate) fn requires_token(&self) -> bool {

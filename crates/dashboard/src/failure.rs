@@ -54,6 +54,10 @@ impl Failure {
         Self::new(status, INVALID_REQUEST, cause, "fix the request; /api/v1/openapi.json describes the API")
     }
 
+    pub fn wrong_method(method: &http::Method) -> Self {
+        Self::invalid(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed"))
+    }
+
     pub fn expired_preview() -> Self {
         let cause = "the preview has expired, and this request changed nothing".to_owned();
         Self::new(StatusCode::CONFLICT, INVALID_REQUEST, cause, "preview the action again")

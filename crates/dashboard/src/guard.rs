@@ -12,7 +12,7 @@ use http::header::{CACHE_CONTROL, HOST, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Uri};
 
-use crate::App;
+use crate::Site;
 use crate::failure::Failure;
 
 const SECURITY_HEADERS: [(&str, &str); 6] = [
@@ -29,8 +29,8 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Checks a request's host and origin, and adds the security headers to its response.
-pub(crate) async fn protect(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
-    let mut response = match check(request.uri(), request.headers(), &app.site.hosts) {
+pub(crate) async fn protect(State(site): State<Arc<Site>>, request: Request, next: Next) -> Response {
+    let mut response = match check(request.uri(), request.headers(), &site.hosts) {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };

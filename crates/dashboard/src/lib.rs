@@ -12,10 +12,12 @@ mod auth;
 mod backend;
 mod definition;
 pub mod editor;
+mod extract;
 mod failure;
 mod guard;
 mod openapi;
 mod pipeline;
+mod results;
 mod routes;
 mod sse;
 mod state;
@@ -26,8 +28,9 @@ use std::sync::Arc;
 use axum::Router;
 use tokio::sync::Semaphore;
 
-pub use backend::{Backend, Credentials, Gateway, LocalRun, Principal};
+pub use backend::{Backend, Credentials, Gateway, Grpc, LocalRun, Principal};
 pub use openapi::openapi;
+pub use results::router as results_router;
 
 /// The properties of the HTTP server that serves the dashboard.
 #[derive(Clone, Debug, Default)]

@@ -9,6 +9,9 @@ use squall_api::model::{Event, Versions};
 use crate::definition::Definition;
 use crate::failure::Failure;
 use crate::pipeline::{Pipeline, PipelineChange, PipelineCheck, PipelineRequest};
+use crate::results::{
+    Freshness, QueryAnswer, ResultBegin, ResultChanges, ResultInfo, ResultList, ResultPage, ResultQuery, ResultReset,
+};
 use crate::types::{
     Action, ActionRequest, CheckpointHistory, Cluster, Done, History, LogBatch, Preview, Session, SignIn, TapBatch,
     TopologyDetail, ViewUpdate,
@@ -31,6 +34,7 @@ pub fn openapi() -> Value {
         Builder { paths: json!({}), requests: requests.into_generator(), responses: responses.into_generator() };
     api.calls();
     api.pipelines();
+    api.results();
     api.streams();
     let mut schemas = api.requests.take_definitions(true);
     schemas.extend(api.responses.take_definitions(true));
@@ -83,6 +87,31 @@ impl Builder {
         let summary = "Returns a pipeline's text, with literal secrets masked. Requires the operate role.";
         let pipeline = self.call::<Pipeline>("get", "/topologies/{name}/pipeline", summary);
         query(pipeline, "version", "integer", "Selects a retained version instead of the current one.");
+    }
+
+    fn results(&mut self) {
+        let list = self.call::<ResultList>("get", "/results", "Describes the results that the caller may read.");
+        query(list, "pipeline", "string", "Selects one pipeline instead of all.");
+
+        let summary = "Returns a page of rows. Further parameters, named COLUMN or key.COLUMN, select one key.";
+        let page = self.call::<ResultPage>("get", "/results/{pipeline}/{result}", summary);
+        query(page, "limit", "integer", "The most rows: 1,000 by default, and at most 10,000.");
+        query(page, "page", "string", "The `next_page` of the previous answer.");
+        query(page, "after", "string", "A position. The answer is at least as new.");
+
+        self.post::<ResultQuery, QueryAnswer>("/results/query", "Runs a SQL query over results.");
+
+        let events = json!({
+            "described": self.schema::<ResultInfo>(),
+            "begin": self.schema::<ResultBegin>(),
+            "reset": self.schema::<ResultReset>(),
+            "changes": self.schema::<ResultChanges>(),
+            "commit": self.schema::<Freshness>(),
+        });
+        let summary = "Streams the changes of a result, or of several with commas between their names.";
+        let changes = self.stream("/results/{pipeline}/{result}/changes", summary, events);
+        query(changes, "position", "string", "The last commit that the caller has. `Last-Event-ID` overrides it.");
+        query(changes, "not_before", "string", "The `begin` of a step of which the caller has applied a part.");
     }
 
     fn streams(&mut self) {

@@ -37,7 +37,11 @@ impl Events {
     }
 }
 
-fn event(name: &str, data: &impl Serialize) -> Event {
+pub(crate) fn ping() -> Event {
+    Event::default().event("ping").data("{}")
+}
+
+pub(crate) fn event(name: &str, data: &impl Serialize) -> Event {
     Event::default().event(name).json_data(data).expect("the API's types have only string keys")
 }
 
@@ -75,9 +79,8 @@ pub(crate) fn respond<F: Future<Output = Result<Infallible, Failure>> + Send + '
     });
     let events = tokio_stream::wrappers::ReceiverStream::new(queue).chain(last).map(Ok::<_, Infallible>);
     // The first ping makes proxies and browsers see the response at once.
-    let ping = Event::default().event("ping").data("{}");
-    let events = stream::iter([Ok(ping.clone())]).chain(events);
-    let keep_alive = KeepAlive::new().interval(PING).event(ping);
+    let events = stream::iter([Ok(ping())]).chain(events);
+    let keep_alive = KeepAlive::new().interval(PING).event(ping());
     ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(keep_alive)).into_response()
 }
 

@@ -23,6 +23,7 @@ use crate::key_file::KeyFile;
 use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
 use crate::pipelines::compiler::Compiler;
+use crate::results::ResultServer;
 use crate::stores::blobs::BlobStore;
 use crate::stores::shared::{Shared, StateGuard};
 use crate::stores::{bucket, checkpoint_files};
@@ -83,6 +84,7 @@ pub(crate) struct Core {
     pub denials: Arc<Denials>,
     pub certificates: CertificateHealth,
     pub shortfalls: Shortfalls,
+    pub results: ResultServer,
     /// The lowest role that may see the values of settings and download attachments.
     pub settings_role: Role,
     pub data_dir: PathBuf,

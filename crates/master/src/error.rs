@@ -21,6 +21,15 @@ pub enum NodeError {
         #[source]
         source: Arc<std::io::Error>,
     },
+    /// The master cannot listen on the address for results.
+    #[error("cannot listen on results.listen = \"{address}\"")]
+    ResultsPort {
+        /// The address.
+        address: SocketAddr,
+        /// The I/O error.
+        #[source]
+        source: Arc<std::io::Error>,
+    },
     /// The Raft log has stopped.
     #[error("the Raft log has stopped")]
     Log(#[source] Arc<StopReason>),
@@ -58,7 +67,7 @@ impl NodeError {
     /// Returns the error's code.
     pub fn code(&self) -> Code {
         match self {
-            Self::Listen { .. } => codes::CANT_LISTEN,
+            Self::Listen { .. } | Self::ResultsPort { .. } => codes::CANT_LISTEN,
             Self::Log(reason) => reason.code(),
             Self::Packages(error) => error.code(),
             Self::Stray { .. } => codes::STORE_OF_ANOTHER_CLUSTER,
@@ -75,6 +84,7 @@ impl NodeError {
                 "stop the process that uses the address, or change `listen` and the `masters` lists that name it"
                     .to_owned()
             }
+            Self::ResultsPort { .. } => "set results.listen to a free port, or to \"\" to disable it".to_owned(),
             Self::Log(reason) => reason.next_step(),
             Self::Packages(error) => error.next_step().to_owned(),
             Self::Stray { .. } => "set `data_dir` to this master's own directory, or list the masters of its cluster; \

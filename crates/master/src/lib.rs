@@ -22,6 +22,7 @@ pub mod metrics;
 mod node;
 pub mod offline;
 mod pipelines;
+pub mod results;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod soft_state;

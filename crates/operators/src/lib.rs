@@ -86,6 +86,7 @@ mod prefilter;
 mod range;
 mod results;
 mod setup;
+mod stored_result;
 mod table;
 mod top_n;
 mod topology;
@@ -112,6 +113,8 @@ pub use options::{QueryOptions, Table};
 pub use prefilter::prefilter;
 #[doc(hidden)]
 pub use results::{ResultTable, add_result_sink};
+#[doc(hidden)]
+pub use stored_result::{ResultInput, StoredResult, add_stored_result};
 #[doc(hidden)]
 pub use topology::add_plan;
 pub use topology::{Added, Pinned, add_query};

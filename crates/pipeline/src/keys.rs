@@ -327,3 +327,21 @@ pub(crate) struct TableKeys {
     #[serde(default)]
     pub shared: bool,
 }
+
+/// A complete result, which clients read from the pipeline's checkpoints.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct ResultKeys {
+    /// The stream to store. Defaults to the source or bolt that has the result's name.
+    #[expect(dead_code, reason = "inputs are read from the document, with their places")]
+    pub input: Option<String>,
+    /// The name under which clients read it. Defaults to the section's name.
+    pub name: Option<String>,
+    /// The columns by which rows are looked up. Defaults to those that identify a row of the input, apart from `order`.
+    #[expect(dead_code, reason = "columns are read from the document, with their places")]
+    pub key: Option<Columns>,
+    /// The column by which the rows of one key are sorted, highest first.
+    #[expect(dead_code, reason = "columns are read from the document, with their places")]
+    pub order: Option<String>,
+    /// The time after its last change at which a row is removed, such as `"7d"`. Required if the input only appends.
+    pub keep: Option<Period>,
+}

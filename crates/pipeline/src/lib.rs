@@ -34,6 +34,8 @@ mod source_text;
 mod sql_file;
 mod warnings;
 
+#[doc(hidden)]
+pub use adhoc::stored;
 pub use adhoc::{AdHocQuery, Form, KEYWORDS, NamedInput, Results, Session, Stdin, split_statements};
 pub use backtest::{Backtest, Episode, RuleTotals};
 pub use check::MAX_FILE_BYTES;
@@ -42,7 +44,7 @@ pub use fixtures::{Mismatch, TestResult};
 pub use guarantee::Guarantee;
 pub use keys::DeployKeys;
 pub use model::Pipeline;
-pub use outline::{ComponentOutline, Outline, Role};
+pub use outline::{ComponentOutline, Outline, ResultOutline, Role};
 pub use problem::{InvalidFile, Problem};
 pub use scaffold::scaffold;
 pub use schema::{option_schemas, option_types, schema};

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall::{Checkpoints, Column};
 use squall_connectors::facts::{SinkFacts, SourceFacts};
-use squall_operators::Operator;
+use squall_operators::{Operator, ResultInput};
 use squall_sql::{Notes, Query, Revision, StreamSchema};
+use squall_types::result::Layout;
 
 use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
@@ -17,6 +19,9 @@ use crate::fixtures::Fixture;
 use crate::keys::{CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
 use crate::plan::Reading;
 use crate::problem::{Quotable, Span};
+
+/// The key that marks a result which a materialized view has declared by itself.
+pub(crate) const IMPLIED_KEY: &str = "squall.implied";
 
 /// A pipeline file that has passed all checks that need no data or server.
 pub struct Pipeline {
@@ -45,6 +50,8 @@ pub struct Pipeline {
     pub(crate) coerced: Vec<Span>,
     pub(crate) quotable: Quotable,
     pub(crate) revision: Revision,
+    /// Whether the results of its materialized views were left out, because its state is older than they.
+    pub(crate) omits_results: bool,
     /// The remarks on each component's queries and expressions.
     pub(crate) notes: BTreeMap<String, Notes>,
     pub(crate) original: Original,
@@ -59,7 +66,7 @@ pub(crate) struct Original {
     pub params: Vec<(String, String)>,
 }
 
-/// A spout, bolt, sink or view.
+/// A spout, bolt, sink, view or result.
 pub(crate) struct Component {
     pub id: String,
     /// The place of the id.
@@ -80,6 +87,27 @@ pub(crate) enum Kind {
     Operator(Box<Operators>),
     Sink { connector: Arc<dyn AnySink>, shared: bool, reading: Option<Reading> },
     View(Box<squall::View>),
+    Result(Box<DeclaredResult>),
+}
+
+/// A result that clients read from checkpoints.
+pub(crate) struct DeclaredResult {
+    /// The name under which they read it.
+    pub name: String,
+    pub layout: Layout,
+    /// The form of its input, unless windows retract their rows.
+    pub input: ResultInput,
+    pub keep: Option<Duration>,
+    /// Whether it has the key [`IMPLIED_KEY`].
+    pub is_implied: bool,
+}
+
+impl DeclaredResult {
+    /// Returns `true` if an update of a row of `input` never changes the columns that identify it in the result.
+    pub fn has_fixed_identity(&self, input: &StreamSchema) -> bool {
+        let mut keys = input.unique_keys().chain(input.row_keys());
+        keys.any(|key| self.layout.identity.iter().all(|column| key.contains(column)))
+    }
 }
 
 /// An operator, compiled for both kinds of input.
@@ -111,6 +139,7 @@ impl Component {
             Kind::Query { .. } | Kind::Operator(_) => "bolt",
             Kind::Sink { .. } => "sink",
             Kind::View(_) => "view",
+            Kind::Result(_) => "result",
         }
     }
 
@@ -120,6 +149,7 @@ impl Component {
             Kind::Query { query, .. } => query.is_stateful(),
             Kind::Operator(operators) => operators.live.is_stateful(),
             Kind::Source { connector, .. } => connector.change_key().is_some(),
+            Kind::Result(_) => true,
             Kind::Sink { .. } | Kind::View(_) => false,
         }
     }
@@ -134,7 +164,7 @@ impl Component {
         match &self.kind {
             Kind::Source { keys, .. } => keys.event_time.as_ref(),
             Kind::Query { keys, .. } => keys.event_time.as_ref(),
-            Kind::Operator(_) | Kind::Sink { .. } | Kind::View(_) => None,
+            Kind::Operator(_) | Kind::Sink { .. } | Kind::View(_) | Kind::Result(_) => None,
         }
     }
 
@@ -145,6 +175,7 @@ impl Component {
             Kind::Operator(operators) => operators.live.is_single_task(),
             Kind::Query { .. } => false,
             Kind::View(_) => true,
+            Kind::Result(result) => result.layout.key.is_empty(),
         }
     }
 
@@ -160,6 +191,12 @@ impl Component {
         Some(connector.facts())
     }
 
+    /// Returns `None` unless the component is a result.
+    pub fn result(&self) -> Option<&DeclaredResult> {
+        let Kind::Result(result) = &self.kind else { return None };
+        Some(result)
+    }
+
     pub fn reads_stdin(&self) -> bool {
         self.source_facts().is_some_and(|facts| facts.is_stdio)
     }
@@ -173,7 +210,7 @@ impl Component {
         match &self.kind {
             Kind::Source { connector, keys } => Some((connector.local_path()?, keys.shared)),
             Kind::Sink { connector, shared, .. } => Some((connector.local_path()?, *shared)),
-            Kind::Query { .. } | Kind::Operator(_) | Kind::View(_) => None,
+            Kind::Query { .. } | Kind::Operator(_) | Kind::View(_) | Kind::Result(_) => None,
         }
     }
 }
@@ -195,6 +232,11 @@ impl Pipeline {
             Some(keys) => keys.enabled != Some(false),
             None => self.components.iter().any(Component::is_stateful),
         }
+    }
+
+    /// Returns the names of the results that clients can read.
+    pub fn results(&self) -> Vec<&str> {
+        self.components.iter().filter_map(Component::result).map(|result| result.name.as_str()).collect()
     }
 
     /// Returns the checkpoint settings, with the default store.
@@ -223,10 +265,10 @@ impl Pipeline {
         self.components.iter().filter(|component| component.inputs.iter().any(|input| input == stream)).collect()
     }
 
-    /// Returns the columns that a sink or view reads, or that a spout or bolt emits.
+    /// Returns the columns that a sink, view or result reads, or that a spout or bolt emits.
     pub(crate) fn schema_of(&self, component: &Component) -> &StreamSchema {
         match component.kind {
-            Kind::Sink { .. } | Kind::View(_) => &self.streams[&component.inputs[0]],
+            Kind::Sink { .. } | Kind::View(_) | Kind::Result(_) => &self.streams[&component.inputs[0]],
             _ => &self.streams[&component.id],
         }
     }

@@ -52,6 +52,8 @@ pub enum Role {
     Sink,
     /// A live view.
     View,
+    /// A result that clients read.
+    Result,
 }
 
 /// One spout, bolt, sink or table.
@@ -90,6 +92,19 @@ pub struct ComponentOutline {
     pub after_idleness: Option<String>,
     /// The guarantee of a sink.
     pub guarantee: Option<Guarantee>,
+    /// The way in which clients read a result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result: Option<ResultOutline>,
+}
+
+/// The name and key of a result.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ResultOutline {
+    /// The name under which clients read it.
+    pub name: String,
+    /// The columns by which rows are looked up.
+    pub key: Vec<String>,
 }
 
 impl ComponentOutline {
@@ -136,6 +151,7 @@ impl Pipeline {
             Kind::Operator(_) => (Role::Bolt, &[][..]),
             Kind::Sink { .. } => (Role::Sink, &[][..]),
             Kind::View(_) => (Role::View, &[][..]),
+            Kind::Result(_) => (Role::Result, &[][..]),
         };
         let keeps_rejected = self.reaches_sink(&format!("{}.rejected", component.id));
         ComponentOutline {
@@ -149,10 +165,13 @@ impl Pipeline {
             has_changes: schema.has_changes,
             plan: None,
             stateful: component.is_stateful(),
-            loses_rejected: component.common.on_error != ErrorPolicy::Skip && !keeps_rejected,
+            loses_rejected: component.common.on_error != ErrorPolicy::Skip && !keeps_rejected && role != Role::Result,
             loses_late: self.loses_late(component),
             after_idleness: retractions.describe(self, component),
             guarantee: self.guarantee(component),
+            result: component
+                .result()
+                .map(|it| ResultOutline { name: it.name.clone(), key: it.layout.names(&it.layout.key) }),
         }
     }
 
@@ -161,7 +180,7 @@ impl Pipeline {
         self.components.iter().any(|component| {
             let reads = component.inputs.iter().any(|input| reached.contains(input.as_str()));
             reached.extend(reads.then_some(component.id.as_str()));
-            reads && matches!(component.kind, Kind::Sink { .. })
+            reads && matches!(component.kind, Kind::Sink { .. } | Kind::Result(_))
         })
     }
 }
@@ -182,6 +201,7 @@ fn table_outline(table: &Table) -> ComponentOutline {
         loses_late: false,
         after_idleness: None,
         guarantee: None,
+        result: None,
     }
 }
 
@@ -202,6 +222,11 @@ impl fmt::Display for Outline {
             writeln!(f, "\n{role} {} ({}){inputs}", it.name, it.type_name)?;
             if let Some(guarantee) = &it.guarantee {
                 writeln!(f, "  {guarantee}")?;
+                continue;
+            }
+            if let Some(ResultOutline { name, key }) = &it.result {
+                let key = if key.is_empty() { String::new() } else { format!(", by {}", printable(&key.join(", "))) };
+                writeln!(f, "  clients read it as {}.{name}{key}", self.name)?;
                 continue;
             }
             if it.role == Role::View {

@@ -41,7 +41,7 @@ impl Pipeline {
             Kind::Sink { .. } => is_file_sink(it) || it.writes_stdout(),
             // A checkpoint waits for the acks of a shell bolt, whose child may hold rows for any time.
             Kind::Operator(_) => it.type_name != "shell",
-            Kind::Query { .. } | Kind::View(_) => true,
+            Kind::Query { .. } | Kind::View(_) | Kind::Result(_) => true,
         };
         self.components.iter().any(is_file_sink) && self.components.iter().all(qualifies)
     }

@@ -1,9 +1,10 @@
-//! Keeps a pipeline on the revision of SQL that has written its state.
+//! Keeps a pipeline on the revision of SQL that has written its state, and on the results of that state.
 
 use squall_sql::{Notes, Revision};
 
+use crate::document::Item;
 use crate::files::Readable;
-use crate::model::{Component, Original, Pipeline};
+use crate::model::{Component, IMPLIED_KEY, Original, Pipeline};
 use crate::problem::{InvalidFile, Problems};
 
 /// The most expressions that a message lists for one component.
@@ -37,11 +38,8 @@ impl Pipeline {
     /// # Errors
     /// Fails if the file asks for another revision, or is not valid in this one.
     pub fn continuing(self, revision: u32, reset: &[String]) -> Result<Self, InvalidFile> {
-        let is_reset = |it: &Component| self.upstream(it).chain([it]).any(|before| reset.contains(&before.id));
-        let keeps_state = self.components.iter().any(|it| it.is_stateful() && !is_reset(it));
-
         let revision = Revision::of_number(revision);
-        if revision == self.revision || !keeps_state || !self.depends_on_revision() {
+        if revision == self.revision || !self.keeps_state(reset) || !self.depends_on_revision() {
             return Ok(self);
         }
 
@@ -57,9 +55,39 @@ impl Pipeline {
         Self::parse_within(file, contents, params, self.readable, revision)
     }
 
-    /// Returns `true` if [`continuing`](Self::continuing) can have an effect.
+    /// Returns the pipeline as it continues from state in which materialized views have no results. Those would lack
+    /// their earlier rows, so they are left out unless the components in `reset` are all that have state.
+    #[must_use]
+    pub fn without_implied_results(mut self, reset: &[String]) -> Self {
+        if !self.implies_results() || !self.keeps_state(reset) {
+            return self;
+        }
+
+        self.components.retain(|it| !it.result().is_some_and(|result| result.is_implied));
+        for section in self.root.entries_mut().iter_mut().filter(|section| section.key == "result") {
+            if let Item::Table(results) = &mut section.node.item {
+                results.retain(|result| result.node.get(IMPLIED_KEY).is_none());
+            }
+        }
+
+        let warning = "the state is from release 0.4, so the materialized views become results only with --rebuild";
+        self.file_warnings.push(warning.to_owned());
+        Self { omits_results: true, ..self }
+    }
+
+    /// Returns `true` if [`continuing`](Self::continuing) or
+    /// [`without_implied_results`](Self::without_implied_results) can have an effect.
     pub fn follows_state(&self) -> bool {
-        self.depends_on_revision() && self.components.iter().any(Component::is_stateful)
+        self.implies_results() || self.depends_on_revision() && self.components.iter().any(Component::is_stateful)
+    }
+
+    fn implies_results(&self) -> bool {
+        self.components.iter().filter_map(Component::result).any(|result| result.is_implied)
+    }
+
+    fn keeps_state(&self, reset: &[String]) -> bool {
+        let is_reset = |it: &Component| self.upstream(it).chain([it]).any(|before| reset.contains(&before.id));
+        self.components.iter().any(|it| it.is_stateful() && !is_reset(it))
     }
 
     fn revised_parts(&self, component: &Component) -> Vec<String> {

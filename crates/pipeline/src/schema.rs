@@ -9,8 +9,8 @@ use squall_subprocess::PythonFunctionOptions;
 use crate::check::scaling::ScalingKeys;
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{
-    CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, StateKeys,
-    TableKeys, TopKeys, ViewKeys,
+    CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, InputKey, ResultKeys, SinkKeys, SpoutKeys, SqlKeys,
+    StateKeys, TableKeys, TopKeys, ViewKeys,
 };
 use crate::operators::OPERATORS;
 use crate::options::schema_of;
@@ -47,7 +47,7 @@ pub fn schema() -> Value {
     root["additionalProperties"] = json!(false);
     root["required"] = json!(["name"]);
     root["allOf"] = json!([{ "anyOf": [{ "required": ["spout"] }, { "required": ["source"] }] }]);
-    root["anyOf"] = json!([{ "required": ["sink"] }, { "required": ["view"] }]);
+    root["anyOf"] = json!([{ "required": ["sink"] }, { "required": ["view"] }, { "required": ["result"] }]);
     let mut view = schema_of::<ViewKeys>();
     accept_placeholders(&mut view);
     view["additionalProperties"] = json!(false);
@@ -72,6 +72,7 @@ pub fn schema() -> Value {
     properties["bolt"] = named("Queries and other operators.", [sql].into_iter().chain(operators).collect());
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
     properties["view"] = named("Live views in the dashboard.", vec![view]);
+    properties["result"] = named("Results that clients read.", vec![result()]);
     properties["table"] = named("Lookup tables.", sections(&registry.tables, &[schema_of::<TableKeys>()]));
     let mut function = schema_of::<PythonFunctionOptions>();
     accept_placeholders(&mut function);
@@ -79,6 +80,16 @@ pub fn schema() -> Value {
     properties["function"] = named("Python functions that queries can call.", vec![function]);
     properties["test"] = named("Fixtures for `squall test`.", vec![test]);
     root
+}
+
+/// Returns the schema of a result, which has no `type`.
+fn result() -> Value {
+    let mut result = section("result", vec![schema_of::<ResultKeys>(), schema_of::<CommonKeys>()]);
+    result["required"] = json!([]);
+    if let Some(properties) = result["properties"].as_object_mut() {
+        properties.remove("type");
+    }
+    result
 }
 
 /// Returns the JSON Schema of each set of options, by names such as `source kafka`. The docs' tables come from these.
@@ -99,6 +110,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys sql", schema_of::<SqlKeys>()),
         ("keys sink", schema_of::<SinkKeys>()),
         ("keys view", schema_of::<ViewKeys>()),
+        ("keys result", schema_of::<ResultKeys>()),
         ("keys table", schema_of::<TableKeys>()),
         ("keys function", schema_of::<PythonFunctionOptions>()),
         ("keys step", schema_of::<squall_operators::PatternStep>()),

@@ -11,7 +11,7 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 17] = [
+const MASTERS: [&str; 19] = [
     "squall/v1/common.proto",
     "squall/v1/scaling.proto",
     "squall/v1/stats.proto",
@@ -24,11 +24,13 @@ const MASTERS: [&str; 17] = [
     "squall/v1/blobs.proto",
     "squall/v1/checkpoints.proto",
     "squall/v1/bucket.proto",
+    "squall/v1/results.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",
     "squall/internal/v1/store.proto",
     "squall/internal/v1/secrets.proto",
+    "squall/internal/v1/result_feed.proto",
 ];
 
 /// What workers and their slots answer.

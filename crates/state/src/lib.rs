@@ -45,5 +45,5 @@ pub use run::Run;
 pub use segment::{Download, Segment, SegmentInfo, SegmentLoader};
 pub use store::{Horizons, Scope, StateStats, Store};
 pub use task::{StoredTimers, TaskState};
-pub use tree::Sealed;
+pub use tree::{ReadOnlyMap, Sealed};
 pub use value::ValueState;

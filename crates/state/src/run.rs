@@ -111,6 +111,11 @@ impl<'a> Cursor<'a> {
         Self::new(run, &[], BULK_BYTES)
     }
 
+    /// Like [`seek`](Self::seek), for reading many entries.
+    pub fn sequential(run: &'a Run, from: &[u8]) -> Result<Self> {
+        Self::new(run, from, BULK_BYTES / 4)
+    }
+
     fn new(run: &'a Run, from: &[u8], read_bytes: usize) -> Result<Self> {
         let first = run.groups.start.to_be_bytes();
         let from = from.max(&first[..]);

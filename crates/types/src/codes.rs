@@ -365,6 +365,10 @@ codes! {
     NOT_ONE_PACKAGE = Code::new(7011);
     /// SDK not found.
     NO_SDK = Code::new(7012);
+    /// No pipeline has a result with this name.
+    UNKNOWN_RESULT = Code::new(7200);
+    /// A result server has failed, or cannot start.
+    RESULT_SERVER_FAILED = Code::new(7210);
     /// A worker's persisted state is corrupt.
     WORKER_MEMORY_DAMAGED = Code::new(8001);
     /// A worker's data directory is in use.

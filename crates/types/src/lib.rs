@@ -22,6 +22,7 @@ mod ids;
 mod nearest;
 pub mod past;
 mod problem;
+pub mod result;
 mod row;
 pub mod setting;
 pub mod size;

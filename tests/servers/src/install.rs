@@ -75,6 +75,24 @@ pub(crate) fn pip_install_with_dependencies(name: &str, requirements: &[&str]) -
     folder
 }
 
+/// Installs a package from npm with its dependencies unless it is cached, and returns the folder of the modules.
+pub(crate) fn npm_install(package: &str, version: &str) -> PathBuf {
+    let _lock = lock(package);
+    let folder = cache().join(format!("npm-{package}-{version}"));
+    require("npm", "npm");
+    if !folder.is_dir() {
+        eprintln!("installing {package} {version} into {}", folder.display());
+        let work = tempfile::tempdir_in(cache()).expect("create a download directory");
+
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"]).arg(work.path());
+        let installed = run(npm.arg(format!("{package}@{version}")), b"");
+        installed.unwrap_or_else(|error| panic!("cannot install {package} from npm: {error}"));
+        fs::rename(work.path().join("node_modules"), &folder).expect("move the packages into the cache");
+    }
+    folder
+}
+
 /// Returns the directory that holds `initdb`, `postgres` and `psql`.
 pub(crate) fn postgres() -> PathBuf {
     let _lock = lock("postgres");

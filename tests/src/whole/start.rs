@@ -161,6 +161,7 @@ pub(super) fn member(ready: &Value) -> Member {
         pid: pid(&ready["pid"]),
         address: text("grpc"),
         http: text("http"),
+        postgres: text("postgres"),
         data_dir: text("data_dir").into(),
     }
 }

@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every allowed crate, with its ring. Ring 4 holds the project's tools, on which no product crate depends.
-const RINGS: [(&str, u8); 33] = [
+const RINGS: [(&str, u8); 34] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -28,6 +28,7 @@ const RINGS: [(&str, u8); 33] = [
     ("squall-subprocess", 3),
     ("squall-storm", 3),
     ("squall-pipeline", 3),
+    ("squall-results", 3),
     ("squall-demo", 3),
     ("squall-cli", 3),
     ("squall-benches", 4),
@@ -86,6 +87,11 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-cli", "squall-operators"),
     ("squall-cli", "squall-formats"),
     ("squall-cli", "squall-connectors"),
+    // The result server runs queries as `squall sql` does.
+    ("squall-results", "squall"),
+    ("squall-results", "squall-formats"),
+    ("squall-results", "squall-pipeline"),
+    ("squall-cli", "squall-results"),
     // Cluster tests and benchmarks use real servers.
     ("squall-tests", "squall-test-servers"),
     ("squall-benches", "squall-test-servers"),

@@ -26,6 +26,7 @@ mod offline;
 mod pipeline;
 mod placement;
 mod processes;
+pub mod results;
 mod runtimes;
 mod secrets;
 mod status;
@@ -76,9 +77,11 @@ pub enum Command {
     Worker(daemon::DaemonArgs<WorkerConfig>),
     /// Run a master and a worker in one process until SIGTERM or Ctrl-C
     Node(daemon::NodeArgs),
+    /// Run a further server of a cluster's results until SIGTERM or Ctrl-C
+    Serve(Box<results::ServeArgs>),
     /// Create a Rust project, or a pipeline for a sample of data
     New(new::NewArgs),
-    /// Query files, standard input or a pipeline's streams with SQL
+    /// Query files, standard input, a pipeline's streams or a cluster's results with SQL
     Sql(pipeline::SqlArgs),
     /// Run a pipeline in this process
     Run(pipeline::RunArgs),
@@ -215,6 +218,7 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Master(args) => daemon::master(&args, settings(flags)?.output),
         Command::Worker(args) => daemon::worker(&args, settings(flags)?.output),
         Command::Node(args) => daemon::node(&args, settings(flags)?.output),
+        Command::Serve(args) => results::serve(&args, &settings(flags)?),
         Command::New(args) => new::run(&args, settings(flags)?.output),
         Command::Sql(args) => pipeline::sql(&args, flags),
         Command::Run(args) => pipeline::run(&args, settings(flags)?.output),
@@ -302,6 +306,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::Master(_)
         | Command::Worker(_)
         | Command::Node(_)
+        | Command::Serve(_)
         | Command::New(_)
         | Command::Sql(_)
         | Command::Run(_)

@@ -32,6 +32,9 @@ pub enum TokensCommand {
         /// Role to grant: read, operate or admin
         #[arg(long, default_value = "read")]
         role: Role,
+        /// Grant no role, but only these results, each as PIPELINE.RESULT or PIPELINE.*
+        #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with = "role")]
+        results: Vec<String>,
         /// Expire the token after this duration [default: never]
         #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
         valid_for: Option<Duration>,
@@ -67,7 +70,8 @@ impl View for Tokens {
     fn text(&self, _: bool) -> String {
         let mut table = Table::new(["ID", "USER", "ROLE", "CREATED", "EXPIRES"]);
         for it in &self.0.tokens {
-            let cells = [it.id.clone(), it.user.clone(), role(it.role).to_owned(), utc(it.created_at_ms)];
+            let role = if it.results.is_empty() { role(it.role).to_owned() } else { it.results.join(",") };
+            let cells = [it.id.clone(), it.user.clone(), role, utc(it.created_at_ms)];
             table.row(cells.into_iter().chain([if it.expires_at_ms == 0 {
                 "never".to_owned()
             } else {
@@ -80,7 +84,8 @@ impl View for Tokens {
     fn json(&self) -> Value {
         let token = |it: &v1::Token| {
             json!({
-                "id": it.id, "user": it.user, "role": role(it.role), "created_at": utc(it.created_at_ms),
+                "id": it.id, "user": it.user, "role": role(it.role), "results": it.results,
+                "created_at": utc(it.created_at_ms),
                 "expires_at": if it.expires_at_ms > 0 { json!(utc(it.expires_at_ms)) } else { Value::Null },
             })
         };
@@ -109,7 +114,9 @@ pub async fn run(command: &TokensCommand, session: &mut Session) -> Result<ExitC
             let answer = session.client.ask(call).await?;
             session.show(&Tokens(answer))
         }
-        TokensCommand::Create { user, role, valid_for } => create(user, *role, *valid_for, session).await,
+        TokensCommand::Create { user, role, results, valid_for } => {
+            create(user, *role, results, *valid_for, session).await
+        }
         TokensCommand::Revoke { id } => revoke(id, session).await,
         TokensCommand::Join { master } => super::enroll::join_token(*master, session).await,
         TokensCommand::Bootstrap(_) => unreachable!("offline commands are dispatched earlier"),
@@ -119,6 +126,7 @@ pub async fn run(command: &TokensCommand, session: &mut Session) -> Result<ExitC
 async fn create(
     user: &str,
     role: Role,
+    results: &[String],
     valid_for: Option<Duration>,
     session: &mut Session,
 ) -> Result<ExitCode, CliError> {
@@ -135,7 +143,16 @@ async fn create(
     };
     let call = |link| {
         let request = request.clone();
-        async move { ClusterClient::new(link).create_token(request).await }
+        async move {
+            let mut cluster = ClusterClient::new(link);
+            if results.is_empty() {
+                return cluster.create_token(request).await;
+            }
+
+            let v1::CreateTokenRequest { mutation, user, expires_at_ms, .. } = request;
+            let request = v1::CreateResultTokenRequest { mutation, user, results: results.to_vec(), expires_at_ms };
+            cluster.create_result_token(request).await
+        }
     };
     let answer = session.client.change(call).await?;
     eprintln!("created token {} for {user}; save it now: the cluster stores only its hash", answer.id);

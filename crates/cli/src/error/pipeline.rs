@@ -79,6 +79,14 @@ pub enum PipelineError {
         /// The cause.
         source: std::io::Error,
     },
+    /// A result server cannot start.
+    #[error("{cause}")]
+    NotServed {
+        /// The cause.
+        cause: String,
+        /// The suggested fix.
+        next_step: &'static str,
+    },
     /// An option does not apply to the kind of topology that was given.
     #[error("{0}")]
     WrongOption(&'static str),
@@ -109,6 +117,7 @@ impl PipelineError {
             }
             Self::Sample { .. } | Self::Table(_) | Self::Topic(_) => codes::UNUSABLE_SAMPLE,
             Self::UiPort { .. } => squall_types::codes::HTTP_NOT_SERVED,
+            Self::NotServed { .. } => squall_types::codes::RESULT_SERVER_FAILED,
             Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
         }
     }
@@ -132,6 +141,7 @@ impl PipelineError {
             Self::Table(_) => "pass --from postgres://USER@HOST/DATABASE and --table TABLE".to_owned(),
             Self::Topic(_) => "pass --from kafka://HOST:PORT/TOPIC, for a topic that has messages".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
+            Self::NotServed { next_step, .. } => (*next_step).to_owned(),
             Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml or .sql".to_owned(),
         }
     }

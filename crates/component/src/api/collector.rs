@@ -390,6 +390,20 @@ impl Collector<'_> {
         self.run.request_checkpoint.iter().for_each(|request| request(delay));
     }
 
+    /// Returns the number of the checkpoint that will first contain a change made now, or 0 without checkpoints.
+    #[doc(hidden)]
+    pub fn next_checkpoint(&self) -> u64 {
+        self.run.next_checkpoint
+    }
+
+    /// Reports that readers wait for the next checkpoint, which then comes as early as its cost allows.
+    #[doc(hidden)]
+    pub fn report_output(&self) {
+        if let Some(report) = &self.run.report_output {
+            report();
+        }
+    }
+
     /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         self.outputs.error.as_deref()

@@ -42,6 +42,10 @@ pub struct Run {
     pub is_busy_flush: bool,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
     pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
+    /// Reports that output waits for the next checkpoint. `None` without checkpoints.
+    pub report_output: Option<Box<dyn Fn() + Send>>,
+    /// The number of the checkpoint that will first contain a change made now. It is 0 without checkpoints.
+    pub next_checkpoint: u64,
     /// The number of outstanding tokens, by node and task index.
     kept: BTreeMap<(u16, u16), u64>,
     /// The spout tasks whose tuples the lane has begun to hold since it was last idle.
@@ -129,6 +133,8 @@ impl Run {
             must_flush_again: false,
             is_busy_flush: false,
             request_checkpoint: None,
+            report_output: None,
+            next_checkpoint: 0,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),
         }

@@ -169,6 +169,17 @@ impl DirectoryStore {
         }
     }
 
+    /// Opens a directory that a run may be using, to read from it.
+    ///
+    /// # Errors
+    /// Fails if the directory does not exist.
+    #[doc(hidden)]
+    pub fn observe(path: impl Into<PathBuf>) -> Result<Self, StoreError> {
+        let path = path.into();
+        let unlocked = File::open(&path).map_err(|error| failed("open", &path, &error))?;
+        Ok(Self(Arc::new(Directory { path, lock: Mutex::new(unlocked), writes: AtomicU64::new(0) })))
+    }
+
     /// Records that the directory belongs to the topology with this name, if it has no such record yet.
     ///
     /// # Errors

@@ -45,6 +45,9 @@ pub struct Plan {
     /// Whether the connectors have stated their facts. Otherwise those are supplied when the plan is read.
     #[serde(skip_serializing_if = "is_default")]
     pub has_facts: bool,
+    /// Whether materialized views have their results. After release 0.4, that takes a rebuild.
+    #[serde(skip_serializing_if = "is_default")]
+    pub implies_results: bool,
     /// A hash of all options that can affect the results, apart from secrets. Release 0.4 recorded none.
     #[serde(skip_serializing_if = "is_default")]
     pub options: Option<String>,
@@ -125,6 +128,9 @@ pub struct Node {
     /// Whether it is a bolt whose output depends on earlier rows.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stateful: bool,
+    /// Whether it is a bolt that stores a result. Like a sink's target, that must stay complete.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_result: bool,
     /// The state version of each part that has keyed state, by the suffix of the part's ID.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub state_versions: BTreeMap<String, u32>,

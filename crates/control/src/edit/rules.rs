@@ -53,13 +53,13 @@ fn needs_rebuild(comparison: &Comparison<'_>, harm: Harm, reset: Vec<String>) ->
     }
 }
 
-/// Returns `true` for a sink or view whose rows so far were computed without the edit.
+/// Returns `true` for a sink, view or result whose rows so far were computed without the edit.
 pub(super) fn covers_later_rows(comparison: &Comparison<'_>, node: &Node) -> bool {
     let upstream = comparison.new.upstream(node);
     let is_edited = upstream.iter().chain([&node]).any(|it| !comparison.is_unchanged(it));
     let continues = upstream.iter().any(|it| it.role == Role::Source && !comparison.starts_empty(it));
 
-    matches!(node.role, Role::Sink | Role::View) && is_edited && continues
+    (matches!(node.role, Role::Sink | Role::View) || node.is_result) && is_edited && continues
 }
 
 fn harm(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
@@ -75,7 +75,7 @@ fn needs_all_rows(reader: &Node, producer: &Node) -> bool {
     match producer.output {
         Output::Appends => false,
         // Such a query gets each total as the removal of the one before, and the new one.
-        Output::Totals => reader.is_query() && reader.is_stateful,
+        Output::Totals => reader.is_result || reader.is_query() && reader.is_stateful,
         Output::Changes => true,
     }
 }
@@ -127,7 +127,7 @@ fn stale_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
 /// A key is deleted only if its previous total passes the condition. One that passed only the old condition would stay.
 fn undeleted_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
     // Only a sink that gets removals has a part with state.
-    let deletes = node.role == Role::Sink && !node.state_versions.is_empty();
+    let deletes = node.is_result || node.role == Role::Sink && !node.state_versions.is_empty();
     if !deletes || comparison.starts_empty(node) {
         return None;
     }
@@ -163,7 +163,8 @@ fn repeated_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
 
 /// Finds a sink that keeps its target while a bolt before it loses its state to one that starts empty.
 fn overwritten_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
-    let old = comparison.kept(node).filter(|_| node.role == Role::Sink && !comparison.is_reset(node))?;
+    let has_target = node.role == Role::Sink || node.is_result;
+    let old = comparison.kept(node).filter(|_| has_target && !comparison.is_reset(node))?;
     let upstream = comparison.new.upstream(node);
     let names: BTreeSet<_> = upstream.iter().map(|it| &it.name).collect();
 

@@ -54,6 +54,8 @@ pub enum RegistryCommand {
     StepSecrets(SecretSteps),
     /// Changes the cluster's bucket.
     Bucket(BucketCommand),
+    /// Creates a token that can only read these results, of which there is at least one.
+    CreateResultToken(crate::NewToken, Vec<String>),
 }
 
 /// The address at which a slot's process answers probes.

@@ -124,7 +124,7 @@ impl State {
             Command::Registry(command) => self.change_registry(command),
             Command::SwapCell(swap) => self.swap_cell(swap),
             Command::RewindClock(to) => self.rewind_clock(*to),
-            Command::CreateToken(token) => self.create_token(token),
+            Command::CreateToken(token) => self.create_token(token, &[]),
             Command::RevokeToken(id) => self.revoke_token(*id),
             Command::RaiseLevel(level) => self.raise_level(*level),
             Command::BeginEpoch(by) => {

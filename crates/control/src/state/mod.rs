@@ -37,7 +37,7 @@ use squall_types::cluster::{
 use crate::log::EventLog;
 use crate::registry::Bucket;
 use crate::requests::Requests;
-use crate::token::Tokens;
+use crate::token::{Scopes, Tokens};
 use crate::{Command, EventKind, Refusal, Supported};
 
 pub use apply::{Outcome, Reply};
@@ -115,7 +115,8 @@ pub struct State {
     /// Written after the registry unless there are none, as is always so before level 10.
     #[serde(skip)]
     rollouts: Rollouts,
-    /// Written after the roll-outs if there is one, which is never so before level 11.
+    /// Written after the roll-outs if there is one, which is never so before level 11. From level 12, that section is an
+    /// optional bucket and the tokens' results, and is written if there is either.
     #[serde(skip)]
     bucket: Option<Bucket>,
     /// The owner of each slot, derived from the assignments.
@@ -207,7 +208,7 @@ impl State {
     /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
         let Self { changes, upgrades, slot_history, cells, scalings, registry, rollouts, bucket, .. } = self;
-        let rollouts = (!rollouts.is_empty() || bucket.is_some()).then_some(rollouts);
+        let rollouts = (!rollouts.is_empty() || self.has_last_section()).then_some(rollouts);
         let registry = (!registry.is_empty() || rollouts.is_some()).then_some(registry);
         let scalings = (!scalings.is_empty() || registry.is_some()).then_some(scalings);
         let cells = (!cells.is_empty() || scalings.is_some()).then_some(cells);
@@ -222,19 +223,24 @@ impl State {
             registry,
             rollouts,
             bucket: bucket.as_ref(),
+            scopes: (self.level >= Supported::RESULT_TOKENS && self.has_last_section()).then(|| self.tokens.scopes()),
         })
     }
 
-    /// Adds the decoded bucket, before all other sections. Returns `false` if the feature level has none.
-    pub(crate) fn add_bucket(&mut self, bucket: Bucket) -> bool {
-        self.bucket = Some(bucket);
-        self.level >= Supported::LARGE_FILES
+    fn has_last_section(&self) -> bool {
+        self.bucket.is_some() || self.tokens.iter().any(|(_, token)| !token.results.is_empty())
+    }
+
+    /// Adds the decoded last section, before all others. Returns `false` if the state cannot have it.
+    pub(crate) fn add_last_section(&mut self, bucket: Option<Bucket>, scopes: Scopes) -> bool {
+        self.bucket = bucket;
+        self.level >= Supported::LARGE_FILES && self.tokens.add_scopes(scopes) && self.has_last_section()
     }
 
     /// Adds the decoded roll-outs, after all other sections. Returns `false` if they contradict the rest of the state.
     pub(crate) fn add_rollouts(&mut self, rollouts: Rollouts) -> bool {
         self.rollouts = rollouts;
-        let is_canonical = !self.rollouts.is_empty() || self.bucket.is_some();
+        let is_canonical = !self.rollouts.is_empty() || self.has_last_section();
         self.level >= Supported::SECRET_TRIALS && is_canonical && self.rollouts_are_consistent()
     }
 
@@ -257,7 +263,7 @@ impl State {
         };
         let is_canonical = scalings.as_ref().map_or(is_canonical, |scalings| !scalings.is_empty());
         let is_canonical =
-            registry.as_ref().map_or(is_canonical, |registry| !registry.is_empty()) || self.bucket.is_some();
+            registry.as_ref().map_or(is_canonical, |registry| !registry.is_empty()) || self.has_last_section();
 
         self.registry = registry.unwrap_or_default();
         (self.cells, self.scalings) = (cells.unwrap_or_default(), scalings.unwrap_or_default());
@@ -309,6 +315,7 @@ pub(crate) struct TrailingSections<'s> {
     registry: Option<&'s Registry>,
     rollouts: Option<&'s Rollouts>,
     bucket: Option<&'s Bucket>,
+    scopes: Option<Scopes>,
 }
 
 impl Serialize for TrailingSections<'_> {
@@ -322,7 +329,11 @@ impl Serialize for TrailingSections<'_> {
         self.scalings.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.registry.iter().try_for_each(|it| sections.serialize_element(it))?;
         self.rollouts.iter().try_for_each(|it| sections.serialize_element(it))?;
-        self.bucket.iter().try_for_each(|it| sections.serialize_element(it))?;
+        match (self.bucket, &self.scopes) {
+            (bucket, Some(scopes)) => sections.serialize_element(&(bucket, scopes))?,
+            (Some(bucket), None) => sections.serialize_element(bucket)?,
+            (None, None) => {}
+        }
         sections.end()
     }
 }

@@ -69,6 +69,7 @@ impl State {
             RegistryCommand::RollOutSecret(secret) => self.roll_out_secret(secret),
             RegistryCommand::StepSecrets(steps) => Ok(self.step_secrets(steps)),
             RegistryCommand::Bucket(command) => self.change_bucket(command),
+            RegistryCommand::CreateResultToken(token, results) => return self.create_token(token, results),
             RegistryCommand::DeleteSecret(name) => self.delete_secret(name),
             RegistryCommand::Restart(name) => {
                 self.require_phase(name, Step::Update)?;

@@ -9,7 +9,7 @@ use crate::{EventKind, Limit, Refusal, Token, TokenId};
 const MAX_TOKENS: usize = 10_000;
 
 impl State {
-    pub(super) fn create_token(&mut self, new: &NewToken) -> CommandResult {
+    pub(super) fn create_token(&mut self, new: &NewToken, results: &[String]) -> CommandResult {
         if self.tokens.get(new.id).is_some() || self.tokens.by_hash(&new.hash).is_some() {
             return Err(Refusal::TokenTaken(new.id));
         }
@@ -21,6 +21,7 @@ impl State {
             created_at: self.now,
             expires_at: new.expires_at,
             revision: self.revision,
+            results: results.to_vec(),
         };
         self.tokens.insert(new.id, token);
         Ok((Reply::Done, vec![EventKind::TokenCreated { id: new.id, user: new.user.clone(), role: new.role }]))

@@ -387,6 +387,32 @@ fn a_token_is_found_by_its_hash_until_it_expires() {
     assert_eq!(log.state.tokens().count(), 1);
 }
 
+pub fn result_token() -> Command {
+    let results = vec!["shop.counts".to_owned()];
+    squall_control::registry::RegistryCommand::CreateResultToken(token(1, 1), results).into()
+}
+
+#[test]
+fn a_token_keeps_its_results_in_a_snapshot() {
+    let reopen = |log: &Log| squall_control::State::decode(&log.state.encode(), Supported::newest()).unwrap();
+    Log::at_level(11).refused(result_token());
+
+    for has_bucket in [false, true] {
+        let mut log = Log::at_level(12);
+        if has_bucket {
+            log.done(crate::bucket::samples().remove(1));
+        }
+
+        log.done(result_token());
+        let state = reopen(&log);
+        assert_eq!(state.token(&SecretHash::from_bytes([1; 32]), state.now()).unwrap().1.results, ["shop.counts"]);
+        assert_eq!(state, log.state);
+
+        log.done(Command::RevokeToken(TokenId::new(1)));
+        assert_eq!(reopen(&log), log.state);
+    }
+}
+
 #[test]
 fn a_revoked_token_is_no_longer_found() {
     let mut log = Log::new();

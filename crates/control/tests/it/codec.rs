@@ -104,6 +104,14 @@ fn commands_of_level_11_keep_their_encoding() {
 }
 
 #[test]
+fn commands_of_level_12_keep_their_encoding() {
+    let command = crate::cluster::result_token();
+
+    assert_eq!(command.level(), FeatureLevel::new(12));
+    matches_golden("commands-12.txt", vec![Log::new().envelope(command)]);
+}
+
+#[test]
 fn commands_of_level_7_keep_their_encoding() {
     let mut log = Log::new();
     assert!(samples::level_7().iter().all(|command| command.level() == FeatureLevel::new(7)));

@@ -75,8 +75,13 @@ impl Server {
             .with_client_cert_verifier(verifier)
             .with_single_cert(material.chain.clone(), material.key.clone_key())
             .expect("material has a key that was found to match its certificate");
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"postgresql".to_vec()];
         Self(Some(Arc::new(RwLock::new(TlsAcceptor::from(Arc::new(config))))))
+    }
+
+    /// Returns `true` if the acceptor uses TLS.
+    pub const fn uses_tls(&self) -> bool {
+        self.0.is_some()
     }
 
     fn acceptor(&self) -> Option<TlsAcceptor> {

@@ -65,6 +65,14 @@ pub enum Violation {
         /// The configured limit.
         writes: Size,
     },
+    /// A limit is too low for any work.
+    #[error("{key} is less than {least}")]
+    TooLow {
+        /// The setting.
+        key: &'static str,
+        /// Its lowest value.
+        least: &'static str,
+    },
     /// A master is listed twice.
     #[error("masters lists {address} twice")]
     RepeatedMaster {
@@ -111,6 +119,7 @@ impl Violation {
             | Self::NoPause { .. }
             | Self::MessageTooShort { .. }
             | Self::WritesTooSlow { .. }
+            | Self::TooLow { .. }
             | Self::RepeatedMaster { .. }
             | Self::NoMasters
             | Self::TooManySlots { .. }
@@ -133,6 +142,7 @@ impl Violation {
             Self::NoPause { .. } => "raise workers.heartbeat; 500ms is the default",
             Self::MessageTooShort { .. } => "raise limits.message; 8MiB is the default",
             Self::WritesTooSlow { .. } => "raise limits.checkpoint_writes; 128MiB is the default",
+            Self::TooLow { .. } => "raise it, or remove it for the default",
             Self::RepeatedMaster { .. } => "list each master once",
             Self::NoMasters => "list at least one master, such as masters = [\"127.0.0.1:7400\"]",
             Self::TooManySlots { .. } => "lower slots.count; one slot can run many executors",

@@ -11,9 +11,9 @@ use squall_proto::v1;
 use squall_proto::v1::plan_request::What;
 use squall_types::cluster::RequestId;
 
-use super::extract::Body;
 use crate::auth::Viewer;
 use crate::backend::Channel;
+use crate::extract::Body;
 use crate::failure::Failure;
 use crate::types::{Action, ActionRequest, Done, LogLevel, Preview};
 

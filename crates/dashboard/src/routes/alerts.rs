@@ -8,10 +8,10 @@ use squall_api::alerts::{Alerts, TaskLists, WAIT};
 use squall_proto::v1;
 use tokio::time::{Instant, timeout_at};
 
-use super::extract::Params;
 use super::reads::snapshot_with;
 use crate::auth::Viewer;
 use crate::backend::Backend;
+use crate::extract::Params;
 use crate::failure::Failure;
 
 /// The number of topologies that one request reads at a time.

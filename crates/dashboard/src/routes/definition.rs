@@ -8,9 +8,9 @@ use serde::Deserialize;
 use squall_daemon::redact::Redaction;
 use squall_proto::v1;
 
-use super::extract::{Name, Params};
 use crate::auth::Viewer;
 use crate::definition::Definition;
+use crate::extract::{Name, Params};
 use crate::failure::Failure;
 
 #[derive(Deserialize)]

@@ -19,8 +19,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::MAX_BODY_BYTES;
-use super::extract::Body;
 use crate::editor::{Catalog, PreviewViewer, QueryCheck, QueryEditor, QueryRows};
+use crate::extract::Body;
 use crate::failure::Failure;
 use crate::{App, guard};
 
@@ -56,7 +56,7 @@ pub(crate) fn router(app: Arc<App>, queries: Arc<dyn QueryEditor>, token: &str) 
         .route("/api/v1/query/preview", post(preview))
         .route_layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .route_layer(middleware::from_fn_with_state(editor.clone(), authorize))
-        .route_layer(middleware::from_fn_with_state(app, guard::protect))
+        .route_layer(middleware::from_fn_with_state(Arc::new(app.site.clone()), guard::protect))
         .with_state(editor)
 }
 

@@ -4,7 +4,6 @@ mod actions;
 mod alerts;
 mod definition;
 pub(crate) mod editor;
-mod extract;
 mod pipelines;
 mod reads;
 mod session;
@@ -15,7 +14,6 @@ use std::sync::Arc;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
-use http::{Method, StatusCode};
 
 use crate::failure::Failure;
 use crate::{App, assets, guard};
@@ -24,9 +22,7 @@ use crate::{App, assets, guard};
 const MAX_BODY_BYTES: usize = 64 << 10;
 
 pub(crate) fn router(app: Arc<App>) -> Router {
-    let wrong_method = async |method: Method| {
-        Failure::invalid(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed"))
-    };
+    let results = crate::results::router(app.backend.grpc(), app.site.clone(), app.backend.requires_token());
     let large_body = DefaultBodyLimit::max(pipelines::MAX_BODY_BYTES);
     Router::new()
         .route("/api/v1/openapi.json", get(async || Json(crate::openapi())))
@@ -50,9 +46,10 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/api/v1/topologies/{name}/logs", get(streams::logs))
         .route("/api/v1/topologies/{name}/views", get(streams::views))
         .route("/api/v1/topologies/{name}/tap", get(streams::tap))
-        .method_not_allowed_fallback(wrong_method)
+        .method_not_allowed_fallback(async |method| Failure::wrong_method(&method))
         .fallback(assets::serve)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .layer(middleware::from_fn_with_state(app.clone(), guard::protect))
+        .layer(middleware::from_fn_with_state(Arc::new(app.site.clone()), guard::protect))
         .with_state(app)
+        .merge(results)
 }

@@ -10,9 +10,9 @@ use squall_proto::v1::pipeline_change::{Action, Edit};
 use tonic::{Code, Request, Status};
 
 use super::actions::effects;
-use super::extract::{Body, Name, Params};
 use crate::auth::Operator;
 use crate::backend::Channel;
+use crate::extract::{Body, Name, Params};
 use crate::failure::Failure;
 use crate::pipeline::{Pipeline, PipelineChange, PipelineCheck, PipelineRequest};
 

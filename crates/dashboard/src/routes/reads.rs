@@ -9,8 +9,8 @@ use serde::Deserialize;
 use squall_api::model::Versions;
 use squall_proto::v1;
 
-use super::extract::{Name, Params};
 use crate::auth::Viewer;
+use crate::extract::{Name, Params};
 use crate::failure::Failure;
 use crate::state::Snapshot;
 use crate::types::{CheckpointHistory, History};

@@ -10,10 +10,10 @@ use http::{HeaderMap, StatusCode};
 use squall_daemon::certs::Peer;
 use squall_types::cluster;
 
-use super::extract::Body;
 use crate::App;
 use crate::auth::{Viewer, bearer, set_cookie};
 use crate::backend::{Backend, Credentials, Principal};
+use crate::extract::Body;
 use crate::failure::Failure;
 use crate::types::{Mode, Role, Session, SignIn};
 

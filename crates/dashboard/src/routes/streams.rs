@@ -13,9 +13,9 @@ use squall_api::model::{Event, Slot};
 use squall_proto::live::ALERT_LIST_PREFIX;
 use squall_proto::v1;
 
-use super::extract::{Name, Params};
 use super::reads::snapshot_with;
 use crate::auth::Viewer;
+use crate::extract::{Name, Params};
 use crate::failure::Failure;
 use crate::sse::respond;
 use crate::types::{LogBatch, TapBatch, TapRow, ViewUpdate};

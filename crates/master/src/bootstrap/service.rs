@@ -67,6 +67,7 @@ impl Formation for FormationService {
             undecided,
             now_ms: core.map_or(0, |core| core.env.clock.now().get()),
             certificate_issues: core.map(|core| crate::health::certificates::own(core)).unwrap_or_default(),
+            result_issues: core.map(|core| core.results.own_issues()).unwrap_or_default(),
             epoch: core.map_or(0, |core| core.read().epoch().get()),
             missing_checkpoint_files: shortfall.missing_files,
             is_disk_low: shortfall.is_disk_low,

@@ -6,5 +6,5 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use model::{AuthorityFiles, Dashboard, Limits, MasterConfig, PORT, Tokens, Workers};
+pub use model::{AuthorityFiles, Dashboard, Limits, MasterConfig, PORT, RESULTS_OFFSET, Results, Tokens, Workers};
 pub use squall_daemon::config::*;

@@ -11,6 +11,8 @@ use super::{HostPort, Http, Log, LogFormat, LogLevel, Size, Tls, TlsFiles, name_
 
 /// The default port of masters.
 pub const PORT: u16 = 7400;
+/// The usual distance from a master's port to the one that serves PostgreSQL's protocol.
+pub const RESULTS_OFFSET: u16 = 32;
 
 /// A master's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub struct MasterConfig {
     pub http: Http,
     /// The dashboard, which is served on the HTTP port.
     pub dashboard: Dashboard,
+    /// The server of the pipelines' results.
+    pub results: Results,
     /// The master's certificate.
     pub tls: Tls,
     /// The private key of the nodes' authority.
@@ -54,6 +58,36 @@ pub struct MasterConfig {
 pub struct Dashboard {
     /// Additional host names under which browsers may open it.
     pub hosts: Vec<String>,
+}
+
+/// The settings of the result server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Results {
+    /// The address that serves PostgreSQL's protocol.
+    pub listen: Option<SocketAddr>,
+    /// The memory of the server, and of each query.
+    pub memory: Size,
+    /// The total size of the results.
+    pub disk: Size,
+    /// The time that a query may take.
+    pub query_time: Duration,
+    /// The most rows in an answer.
+    pub query_rows: u32,
+    /// The most queries that run at once.
+    pub queries: u32,
+}
+
+impl Default for Results {
+    fn default() -> Self {
+        Self {
+            listen: None,
+            memory: Size::mib(512),
+            disk: Size::mib(32 << 10),
+            query_time: Duration::from_secs(30),
+            query_rows: 1_000_000,
+            queries: 2,
+        }
+    }
 }
 
 /// The authentication settings.
@@ -121,6 +155,7 @@ impl MasterConfig {
             hold_level: None,
             http: Http { listen: Some(SocketAddr::from(([127, 0, 0, 1], 7401))) },
             dashboard: Dashboard::default(),
+            results: Results::default(),
             tls: Tls::default(),
             authority_key: None,
             tokens: Tokens::default(),
@@ -186,7 +221,7 @@ impl MasterConfig {
 
     /// Returns `true` if only this machine can reach the master.
     pub fn is_loopback(&self) -> bool {
-        self.listen.ip().is_loopback() && self.http.listen.is_none_or(|http| http.ip().is_loopback())
+        [Some(self.listen), self.http.listen, self.results.listen].iter().flatten().all(|it| it.ip().is_loopback())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Exposure, MasterConfig, Violation, partial};
+use super::{Exposure, MasterConfig, Results, Violation, partial};
 
 impl MasterConfig {
     /// Returns all constraints that the configuration violates.
@@ -11,6 +11,8 @@ impl MasterConfig {
         let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokens_disabled };
         let http = self.http.listen.and_then(|address| exposure.at("http.listen", address));
         let mut broken: Vec<_> = exposure.at("listen", self.listen).into_iter().chain(http).collect();
+        broken.extend(self.results.listen.and_then(|address| exposure.at("results.listen", address)));
+        broken.extend(self.results.violations());
         broken.extend(partial(&self.tls));
         if self.listen.ip().is_unspecified() && self.advertise.is_none() {
             broken.push(Violation::NotAdvertised { listen: self.listen });
@@ -42,5 +44,22 @@ impl MasterConfig {
         let known = self.advertise.is_some() || (self.listen.port() != 0 && !self.listen.ip().is_unspecified());
         let listed = self.masters.is_empty() || self.masters.contains(&own);
         (known && !listed).then(|| Violation::NotListed { own: own.to_string() })
+    }
+}
+
+impl Results {
+    /// Returns the limits with which a server could not work.
+    pub fn violations(&self) -> Vec<Violation> {
+        let limits = [
+            ("results.memory", self.memory.get() >= 32 << 20, "32MiB"),
+            ("results.query_time", self.query_time >= Duration::from_secs(1), "1s"),
+            ("results.query_rows", self.query_rows > 0, "1"),
+            ("results.queries", self.queries > 0, "1"),
+        ];
+        limits
+            .into_iter()
+            .filter(|(_, is_met, _)| !is_met)
+            .map(|(key, _, least)| Violation::TooLow { key, least })
+            .collect()
     }
 }

@@ -45,6 +45,18 @@ squall_daemon::settings! {
         "Address that serves the dashboard, `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string disables it.";
     "dashboard.hosts", dashboard.hosts, None,
         "Host names under which browsers may open the dashboard, without ports, such as a proxy's name. IP addresses, `localhost` and the advertised host are always allowed.";
+    "results.listen", results.listen, Some("\"127.0.0.1:7432\""),
+        "Address that serves results over PostgreSQL's protocol. Unset: they are served only over HTTP and gRPC.";
+    "results.memory", results.memory, None,
+        "Maximum memory of the process that serves results, and of each query that is not a lookup.";
+    "results.disk", results.disk, None,
+        "Maximum total size of the results. Beyond it, the last checkpoint that fitted is served.";
+    "results.query_time", results.query_time, None,
+        "Maximum time for a query, and for which a transaction keeps its checkpoints.";
+    "results.query_rows", results.query_rows, None,
+        "Maximum number of rows in the answer to a query.";
+    "results.queries", results.queries, None,
+        "Maximum number of queries that run at once, apart from lookups. Up to 64 more wait for their turn.";
     "tls.cert", tls.cert, Some("\"/etc/squall/master.crt\""),
         "This master's certificate (`squall certs issue`), in PEM.";
     "tls.key", tls.key, Some("\"/etc/squall/master.key\""),

@@ -212,6 +212,7 @@ impl ClusterSnapshot<'_> {
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
         let mut concerns = self.master_issues();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
+        concerns.extend(self.view.into_iter().flat_map(|view| view.result_servers.clone()));
         concerns.extend(self.shortfall_issues());
         concerns.extend(self.view.and_then(|view| view.bucket.clone()));
         concerns.extend(self.worker_issues());

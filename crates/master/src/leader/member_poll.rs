@@ -75,6 +75,7 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     let mut answer = answer.into_inner();
     if answer.raft_id == id.get() {
         core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));
+        core.results.record(id, std::mem::take(&mut answer.result_issues));
 
         let shortfall = Shortfall {
             missing_files: answer.missing_checkpoint_files,

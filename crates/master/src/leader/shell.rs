@@ -300,6 +300,10 @@ impl Shell {
             concerns: self.issues.clone(),
             daemons: self.daemons.clone(),
             certificates: crate::health::certificates::all(&self.core),
+            result_servers: self
+                .core
+                .results
+                .all_issues(|id| self.core.log.status().borrow().members.get(id).is_some()),
             shortfalls: self.core.shortfalls.all(),
             rejected: self.rejected.iter().map(|(name, (_, reason))| (name.clone(), reason.clone())).collect(),
             tickets: self.streams.tickets(),

@@ -9,6 +9,7 @@ use squall_daemon::{Peers, Prober};
 use squall_proto::internal::bucket_access_server::BucketAccessServer;
 use squall_proto::internal::file_replicas_server::FileReplicasServer;
 use squall_proto::internal::packages_server::PackagesServer;
+use squall_proto::internal::result_feed_server::ResultFeedServer;
 use squall_proto::internal::secret_delivery_server::SecretDeliveryServer;
 use squall_proto::internal::store_server::StoreServer;
 use squall_proto::v1::blobs_server::BlobsServer;
@@ -18,6 +19,7 @@ use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::live_server::LiveServer;
 use squall_proto::v1::nodes_server::NodesServer;
 use squall_proto::v1::pipelines_server::PipelinesServer;
+use squall_proto::v1::results_server::ResultsServer;
 use squall_proto::v1::secrets_server::SecretsServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
 use squall_proto::v1::worker_link_server::WorkerLinkServer;
@@ -30,8 +32,9 @@ use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
 use super::gauges;
+use super::result_server::Launcher;
 use super::store::Store;
-use crate::api::middleware::Middleware;
+use crate::api::middleware::{DashboardGateway, Middleware};
 use crate::api::services::bucket::BucketService;
 use crate::api::services::checkpoints::CheckpointsService;
 use crate::api::services::cluster::ClusterService;
@@ -39,6 +42,8 @@ use crate::api::services::link::{LinkService, MAX_MESSAGE};
 use crate::api::services::live::LiveService;
 use crate::api::services::nodes::NodesService;
 use crate::api::services::pipelines::PipelinesService;
+use crate::api::services::result_feed::FeedService;
+use crate::api::services::results::ResultsService;
 use crate::api::services::secrets::SecretsService;
 use crate::api::services::store::StoreService;
 use crate::api::services::topologies::TopologiesService;
@@ -80,6 +85,7 @@ pub(super) struct Lifecycle {
     pub supported: Supported,
     pub settings: Settings,
     pub middleware: Arc<Middleware>,
+    pub results: Launcher,
     pub formed: Arc<OnceLock<Arc<Core>>>,
     pub readiness: watch::Sender<Readiness>,
     pub offered: mpsc::Receiver<Offer>,
@@ -134,6 +140,7 @@ impl Lifecycle {
             denials: self.middleware.denials(),
             certificates: CertificateHealth::new(self.certificate.clone()),
             shortfalls: Shortfalls::default(),
+            results: Default::default(),
             keep_killed: self.keep_killed,
             settings_role: self.settings_role,
             data_dir: self.data_dir.clone(),
@@ -145,7 +152,7 @@ impl Lifecycle {
             uses_tls: self.certificate.is_some(),
             authority: self.authority.clone(),
         });
-        open(&self.middleware, self.message, &self.formed, &core, service);
+        open(&self.middleware, self.message, &self.formed, &core, service, self.results.requires_tokens);
         let mut tasks = JoinSet::new();
         let leadership = Leadership { core: core.clone(), leader, leading, settings: self.settings };
         tasks.spawn(leadership.run());
@@ -157,6 +164,7 @@ impl Lifecycle {
         tasks.spawn(never_ends(checkpoint_files::maintain(core.clone())));
         tasks.spawn(never_ends(gauges::publish_readiness(core.clone(), self.readiness, self.health)));
         tasks.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
+        tasks.spawn(never_ends(self.results.run(core.clone(), DashboardGateway(self.middleware))));
         tasks.spawn(never_ends(send_seed(core.clone(), self.local.clone())));
         let ended = tokio::select! {
             Some(ended) = tasks.join_next() => {
@@ -226,7 +234,9 @@ fn open(
     formed: &OnceLock<Arc<Core>>,
     core: &Arc<Core>,
     raft: RaftService<Outcome>,
+    requires_tokens: bool,
 ) {
+    let feed = FeedService { core: core.clone(), requires_tokens, own_server: None };
     let file_limit = limit.max(checkpoint_files::MAX_MESSAGE);
     let mut routes = Routes::builder();
     routes
@@ -238,6 +248,8 @@ fn open(
         .add_service(NodesServer::new(NodesService(core.clone())).max_decoding_message_size(limit))
         .add_service(ClusterServer::new(ClusterService(core.clone())).max_decoding_message_size(limit))
         .add_service(LiveServer::new(LiveService(core.clone())).max_decoding_message_size(limit))
+        .add_service(ResultsServer::new(ResultsService(core.clone())).max_decoding_message_size(limit))
+        .add_service(ResultFeedServer::new(feed).max_decoding_message_size(limit))
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
         .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(MAX_MESSAGE))
         .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(file_limit))

@@ -5,6 +5,7 @@ mod gauges;
 mod inspect;
 mod lifecycle;
 mod monitoring;
+mod result_server;
 mod run;
 mod serve;
 mod store;
@@ -22,7 +23,7 @@ use tonic_health::ServingStatus;
 use crate::api::middleware::{Limits, Middleware, Security};
 use crate::bootstrap::{FormationService, LocalMaster};
 use crate::certs::{Client, DaemonCertificate, Server};
-use crate::config::MasterConfig;
+use crate::config::{MasterConfig, Workers};
 use crate::core::{Core, Leader};
 use crate::env::Env;
 use crate::error::{NodeError, chain};
@@ -40,13 +41,19 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A running master.
 pub struct Node {
     address: SocketAddr,
-    monitoring: Option<SocketAddr>,
-    dashboard: Option<String>,
+    ports: Ports,
     name: MasterName,
     formed: Arc<OnceLock<Arc<Core>>>,
     readiness: watch::Receiver<Readiness>,
     stop: CancellationToken,
     supervisor: JoinHandle<Result<(), NodeError>>,
+}
+
+/// The addresses that the configuration can disable.
+struct Ports {
+    monitoring: Option<SocketAddr>,
+    dashboard: Option<String>,
+    postgres: Option<SocketAddr>,
 }
 
 /// A master's TLS configuration.
@@ -106,6 +113,8 @@ impl Node {
         let middleware = Arc::new(Middleware::new(is_ready.clone(), security, limits, metrics.clone()));
         let mut monitoring = monitoring.bind(config.http.listen).await?;
         let dashboard = monitoring.as_mut().map(|bound| bound.add_dashboard(&config, security.tls, &middleware));
+        let results = result_server::Launcher::bind(&config)?;
+        let postgres = results.address();
         let supported = config.supported();
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;
@@ -122,6 +131,7 @@ impl Node {
         if let Some(certificate) = secured.certificate.clone() {
             tasks.spawn(watch_certificate(certificate, env.clone(), metrics.clone(), stop.clone()));
         }
+        let Workers { heartbeat, dead_after, .. } = config.workers;
         let lifecycle = Lifecycle {
             local,
             store,
@@ -138,12 +148,9 @@ impl Node {
             keep_killed: config.keep_killed,
             metrics,
             supported,
-            settings: Settings {
-                heartbeat: config.workers.heartbeat,
-                dead_after: config.workers.dead_after,
-                supported,
-            },
+            settings: Settings { heartbeat, dead_after, supported },
             middleware,
+            results,
             formed: formed.clone(),
             readiness: readiness.clone(),
             offered,
@@ -153,12 +160,12 @@ impl Node {
         };
         tasks.spawn(served.run(incoming, health_service));
         tasks.spawn(lifecycle.run());
-        let monitored = monitoring.as_ref().map(monitoring::Bound::address);
+        let ports = Ports { monitoring: monitoring.as_ref().map(monitoring::Bound::address), dashboard, postgres };
         if let Some(monitoring) = monitoring {
             tasks.spawn(monitoring.run(stop.clone()));
         }
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
-        Ok(Self { address, monitoring: monitored, dashboard, name, formed, readiness: is_ready, stop, supervisor })
+        Ok(Self { address, ports, name, formed, readiness: is_ready, stop, supervisor })
     }
 
     /// Returns the gRPC address.
@@ -168,12 +175,17 @@ impl Node {
 
     /// Returns the HTTP address, unless that port is disabled.
     pub fn monitoring(&self) -> Option<SocketAddr> {
-        self.monitoring
+        self.ports.monitoring
     }
 
     /// Returns the dashboard's URL, unless the HTTP port is disabled.
     pub fn dashboard(&self) -> Option<&str> {
-        self.dashboard.as_deref()
+        self.ports.dashboard.as_deref()
+    }
+
+    /// Returns the address that serves results over PostgreSQL's protocol, unless that port is disabled.
+    pub fn postgres(&self) -> Option<SocketAddr> {
+        self.ports.postgres
     }
 
     /// Returns the master's name.

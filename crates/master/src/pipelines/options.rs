@@ -10,7 +10,7 @@ use squall_types::topology::settings::PIPELINE;
 use toml::{Table, Value};
 
 /// The sections with one table for each component.
-const COMPONENTS: [&str; 4] = ["spout", "bolt", "sink", "view"];
+const COMPONENTS: [&str; 5] = ["spout", "bolt", "sink", "view", "result"];
 /// The sections that bolts read.
 const SHARED_BY_BOLTS: [&str; 2] = ["table", "function"];
 /// The keys that connect and place a component. They do not affect its server.

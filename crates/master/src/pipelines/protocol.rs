@@ -38,6 +38,8 @@ pub struct Request {
     pub salt: u64,
     /// The revision of SQL that the pipeline's state needs, if it continues from any.
     pub sql_revision: Option<u32>,
+    /// Whether that state is from a release in which materialized views had no results.
+    pub omits_results: bool,
     /// The components that start empty all the same.
     pub reset: Vec<String>,
     /// The description of a pipeline whose text is not stored. If set, it is compiled again instead of `text`, and the

@@ -53,6 +53,8 @@ pub(crate) struct View {
     pub daemons: BTreeMap<WorkerName, Arc<DaemonReport>>,
     /// The health issues of the masters' certificates.
     pub certificates: Vec<v1::Concern>,
+    /// The issues of the masters' result servers.
+    pub result_servers: Vec<v1::Concern>,
     /// The checkpoint files that each master cannot keep.
     pub shortfalls: BTreeMap<RaftId, Shortfall>,
     /// Daemons rejected because a newer one registered their name, with the reason.

@@ -94,6 +94,12 @@ pub enum Denied {
         /// The required role.
         needs: Role,
     },
+    /// The caller's token is limited to results.
+    #[error("permission denied: the token of {who} can only read results")]
+    OnlyResults {
+        /// The caller.
+        who: String,
+    },
     /// A worker requested a package that its slots do not run.
     #[error("permission denied: {who} has no assignment that uses package {package}")]
     NotItsPackage {
@@ -121,7 +127,9 @@ impl Denied {
             Self::CertificateExpired => codes::CERT_EXPIRED,
             Self::NodeRemoved => Code::new(6222),
             Self::Nameless(_) => codes::CERT_NAMELESS,
-            Self::TooWeak { .. } | Self::NotA { .. } | Self::NotItsPackage { .. } => codes::ROLE_TOO_WEAK,
+            Self::TooWeak { .. } | Self::NotA { .. } | Self::NotItsPackage { .. } | Self::OnlyResults { .. } => {
+                codes::ROLE_TOO_WEAK
+            }
         }
     }
 
@@ -138,6 +146,7 @@ impl Denied {
                 "create a certificate with `squall certs issue`, which adds the identity, or use a token"
             }
             Self::TooWeak { .. } => "ask an admin to run the operation, or for a token with that role",
+            Self::OnlyResults { .. } => "use a token with a role: `squall tokens create USER --role ROLE`",
             Self::NotItsPackage { .. } => "use a user's token or certificate",
             Self::NotA { .. } => "issue a certificate of that kind: `squall certs issue`",
         }
@@ -164,6 +173,13 @@ pub enum Caller {
         /// The user's role.
         role: Role,
     },
+    /// An application whose token can only read some results. It has no role.
+    ResultReader {
+        /// The user's name.
+        name: UserName,
+        /// The results.
+        results: Vec<String>,
+    },
     /// A master, identified by its certificate.
     Master(MasterName),
     /// A worker, identified by its certificate.
@@ -186,6 +202,9 @@ impl Caller {
         if let Some(header) = authorization {
             let secret = Secret::from_header(header).ok_or(Denied::Unknown)?;
             let token = lookup(&secret.hash()).filter(|token| token.is_valid_at(now)).ok_or(Denied::Unknown)?;
+            if !token.results.is_empty() {
+                return Ok(Self::ResultReader { name: token.user, results: token.results });
+            }
             return Ok(Self::User { name: token.user, role: token.role });
         }
         match certificate {
@@ -208,10 +227,22 @@ impl Caller {
         let has = match self {
             Self::Anyone | Self::Master(_) => Role::Admin,
             Self::User { role, .. } => *role,
+            Self::ResultReader { .. } => return Err(Denied::OnlyResults { who: self.to_string() }),
             // Workers have no role. They may only open their stream and fetch their packages.
             Self::Worker(_) => return Err(Denied::NotA { who: self.to_string(), needs: "user".to_owned() }),
         };
         if has >= needs { Ok(()) } else { Err(Denied::TooWeak { who: self.to_string(), has, needs }) }
+    }
+
+    /// Returns the results that the caller may read. An empty list stands for all.
+    ///
+    /// # Errors
+    /// Fails if it is a worker.
+    pub fn results(&self) -> Result<&[String], Denied> {
+        match self {
+            Self::ResultReader { results, .. } => Ok(results),
+            _ => self.require_role(Role::Read).map(|()| &[][..]),
+        }
     }
 
     /// Checks that the caller may act as this worker.
@@ -223,7 +254,7 @@ impl Caller {
             // Masters forward workers' streams to the leader.
             Self::Anyone | Self::Master(_) => Ok(()),
             Self::Worker(name) if name == worker => Ok(()),
-            Self::Worker(_) | Self::User { .. } => {
+            Self::Worker(_) | Self::User { .. } | Self::ResultReader { .. } => {
                 Err(Denied::NotA { who: self.to_string(), needs: format!("worker {worker}") })
             }
         }
@@ -236,7 +267,7 @@ impl Caller {
     pub fn may_be_master(&self) -> Result<(), Denied> {
         match self {
             Self::Anyone | Self::Master(_) => Ok(()),
-            Self::Worker(_) | Self::User { .. } => {
+            Self::Worker(_) | Self::User { .. } | Self::ResultReader { .. } => {
                 Err(Denied::NotA { who: self.to_string(), needs: "master".to_owned() })
             }
         }
@@ -245,7 +276,7 @@ impl Caller {
     /// Returns the name to record in events, or `None` for an anonymous caller.
     pub fn actor(&self) -> Option<UserName> {
         match self {
-            Self::User { name, .. } => Some(name.clone()),
+            Self::User { name, .. } | Self::ResultReader { name, .. } => Some(name.clone()),
             Self::Anyone | Self::Master(_) | Self::Worker(_) => None,
         }
     }
@@ -255,7 +286,7 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Anyone => f.write_str("anyone"),
-            Self::User { name, .. } => write!(f, "user {name}"),
+            Self::User { name, .. } | Self::ResultReader { name, .. } => write!(f, "user {name}"),
             Self::Master(name) => write!(f, "master {name}"),
             Self::Worker(name) => write!(f, "worker {name}"),
         }

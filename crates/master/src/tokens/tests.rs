@@ -9,7 +9,15 @@ const NOW: UnixMillis = UnixMillis::new(1_000);
 
 fn token(secret: &Secret, role: Role, expires_at: Option<UnixMillis>) -> Token {
     let user = "ann".parse().unwrap();
-    Token { user, role, hash: secret.hash(), created_at: NOW, expires_at, revision: Revision::new(1) }
+    Token {
+        user,
+        role,
+        hash: secret.hash(),
+        created_at: NOW,
+        expires_at,
+        revision: Revision::new(1),
+        results: Vec::new(),
+    }
 }
 
 fn identify(

@@ -40,6 +40,8 @@ pub(super) enum Origin {
     Pipe(Option<Sampled>),
     Topic(TopicUrl),
     Table(Arc<dyn AnyTable>),
+    /// Lines of JSON with known columns, until the query has started.
+    Supplied(Option<Box<dyn Read + Send>>),
     /// No rows. The planner requires a stream even for a query that only has constants.
     Nothing,
 }
@@ -213,6 +215,16 @@ impl Input {
         Self::new(id, Origin::Table(table), DecodeOptions::new(Format::Json, fields))
     }
 
+    /// Declares a source for lines whose keys are `c0`, `c1` and so on.
+    pub fn supplied(id: String, columns: &[Column], lines: Box<dyn Read + Send>) -> Self {
+        let mut fields = Fields::new();
+        for (index, column) in columns.iter().enumerate() {
+            let field = Field::new(FieldType::of(column.data_type)).paths([format!("c{index}")]).optional();
+            fields = fields.with(&column.name, field);
+        }
+        Self::new(id, Origin::Supplied(Some(lines)), DecodeOptions::new(Format::Json, fields))
+    }
+
     pub fn nothing(id: String) -> Self {
         Self::new(id, Origin::Nothing, DecodeOptions::new(Format::Text, Fields::new().with("line", FieldType::Text)))
     }
@@ -308,6 +320,7 @@ impl Input {
             Origin::Topic(url) => topic_options(url)?,
             Origin::Spooled(copy) => file(&copy.path().to_string_lossy()),
             Origin::Pipe(_) | Origin::Table(_) | Origin::Nothing => "type = \"stdin\"".to_owned(),
+            Origin::Supplied(_) => "type = \"stdin\"\non_error = \"fail\"\nmax_record_size = \"64MiB\"".to_owned(),
         };
         let mut text = format!("\n[spout.{}]\n{kind}\n{}", key(&self.id), source_text::options(&self.options)?);
         if let Some(field) = &self.event_time {
@@ -325,6 +338,7 @@ impl Input {
         Ok(Some(match &mut self.origin {
             Origin::File(_) | Origin::Spooled(_) | Origin::Topic(_) => return Ok(None),
             Origin::Pipe(pipe) => Box::new(pipe.take().ok_or("a pipe can be read only once")?),
+            Origin::Supplied(lines) => lines.take().ok_or("the rows can be read only once")?,
             Origin::Nothing => Box::new(io::empty()),
             Origin::Table(table) => {
                 let encoder = Encoder::new(&EncodeOptions::default(), &self.options.fields.columns());

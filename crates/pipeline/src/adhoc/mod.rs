@@ -16,6 +16,8 @@ mod results;
 mod rewrite;
 mod session;
 mod statement;
+#[doc(hidden)]
+pub mod stored;
 mod tokens;
 mod views;
 

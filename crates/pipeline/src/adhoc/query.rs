@@ -80,6 +80,8 @@ pub(super) struct Sources {
     pub declared_pipe: Option<(String, Option<Sampled>)>,
     pub reads_late_rows: bool,
     pub reads_stdin: bool,
+    /// Whether an error in a row ends the run.
+    pub fails_on_errors: bool,
     pub inputs: Vec<Input>,
     /// The SQL that replaces each mention of a path.
     pub names: Vec<(Span, String)>,
@@ -254,7 +256,7 @@ impl AdHocQuery {
     /// Returns `true` if `adapt` changes any input.
     fn adapt_inputs(&mut self, adapt: fn(&mut Input, &Statement) -> bool) -> bool {
         let mut is_changed = false;
-        for input in &mut self.sources.inputs {
+        for input in self.sources.inputs.iter_mut().filter(|input| !matches!(input.origin, Origin::Supplied(_))) {
             is_changed |= adapt(input, &self.statement);
         }
         is_changed
@@ -362,7 +364,8 @@ impl AdHocQuery {
         for input in &sources.inputs {
             text += &input.section().map_err(|cause| self.error(codes::UNUSABLE_SAMPLE, cause, ""))?;
         }
-        text += &format!("\n[bolt.{}]\nsql = ", key(bolt));
+        let on_error = if sources.fails_on_errors { "on_error = \"fail\"\n" } else { "" };
+        text += &format!("\n[bolt.{}]\n{on_error}sql = ", key(bolt));
         let start = text.len();
         text += &multiline(&format!("{sql}\n"));
         let literal = start..text.len();
@@ -400,6 +403,15 @@ impl AdHocQuery {
     /// Returns the columns of the result.
     pub fn columns(&self) -> &[Column] {
         &self.schema.columns
+    }
+
+    /// Returns the columns that the run needs from each input, including its event time.
+    pub(super) fn used_columns(&self) -> Vec<BTreeSet<usize>> {
+        let mut used = self.used.clone();
+        for (input, used) in self.sources.inputs.iter().zip(&mut used) {
+            used.extend(input.options.fields.iter().position(|(name, _)| input.event_time.as_deref() == Some(name)));
+        }
+        used
     }
 
     /// Returns `true` if rows arrive as they happen, so the input may never end.
@@ -479,7 +491,7 @@ impl AdHocQuery {
         let is_declarable = |input: &Input| match input.origin {
             Origin::File(_) | Origin::Topic(_) => true,
             Origin::Pipe(_) => self.sources.reads_stdin && input.id.starts_with("stdin"),
-            Origin::Spooled(_) | Origin::Table(_) | Origin::Nothing => false,
+            Origin::Spooled(_) | Origin::Table(_) | Origin::Supplied(_) | Origin::Nothing => false,
         };
         if !self.sources.inputs.iter().all(is_declarable) {
             let message = "only a query that starts from files, text on standard input or a source can be saved";

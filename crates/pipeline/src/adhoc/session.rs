@@ -363,6 +363,9 @@ impl Resolver<'_> {
         problem.span = span.cloned();
         match &self.session.base {
             _ if Path::new(name).exists() => problem.help(format!("write the path in single quotes: '{name}'")),
+            None if name.contains('.') => {
+                problem.help("write a file's path in single quotes, or add --cluster to read the result of a pipeline")
+            }
             Some(base) => problem.suggest(name, base.names().filter(|it| name.contains('.') || !it.contains('.'))),
             None => {
                 problem.help("write a file's path in single quotes, or add --with FILE for the names of a pipeline")

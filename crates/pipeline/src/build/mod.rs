@@ -2,6 +2,7 @@
 
 mod pushdown;
 mod python;
+mod result;
 mod sink_output;
 mod sinks;
 mod upserts;
@@ -31,6 +32,8 @@ const MAX_DEFAULT_CONNECTIONS: u32 = 16;
 #[derive(Clone, Copy)]
 pub(crate) enum Target<'a> {
     Local,
+    /// A local run that takes checkpoints only for the readers of its results.
+    Served,
     /// A local run with a state directory.
     Resumable,
     Cluster,
@@ -38,6 +41,12 @@ pub(crate) enum Target<'a> {
     Test(&'a Fixture),
     /// A run over recorded data, in which sinks discard their rows.
     Backtest,
+}
+
+impl Target<'_> {
+    fn takes_checkpoints(self) -> bool {
+        matches!(self, Self::Served | Self::Resumable | Self::Cluster)
+    }
 }
 
 impl Pipeline {
@@ -70,6 +79,15 @@ impl Pipeline {
         Ok(self.describe_local(topology))
     }
 
+    /// Like [`local`](Self::local) for a run that does not resume, but with checkpoints from which its
+    /// [results](Self::results) can be read. The run needs an empty state directory.
+    ///
+    /// # Errors
+    /// Fails if a component cannot be built.
+    pub fn local_with_results(&self, cores: usize) -> Result<TopologyBuilder, InvalidFile> {
+        Ok(self.describe_local(self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), Target::Served)?))
+    }
+
     /// Returns the plan from which the pipeline's edits are classified. Its relative paths are not resolved.
     ///
     /// # Errors
@@ -96,7 +114,7 @@ impl Pipeline {
     pub(crate) fn build(&self, cores: u32, target: Target<'_>) -> Result<TopologyBuilder, InvalidFile> {
         let run = match target {
             Target::Local => Run::Transient,
-            Target::Resumable | Target::Cluster => Run::Durable,
+            Target::Served | Target::Resumable | Target::Cluster => Run::Durable,
             Target::Test(_) | Target::Backtest => Run::Replay,
         };
         let plan = Plan::of(self, run);
@@ -109,8 +127,7 @@ impl Pipeline {
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
         };
-        if let Some(checkpoints) = self.checkpoints().filter(|_| matches!(target, Target::Resumable | Target::Cluster))
-        {
+        if let Some(checkpoints) = self.checkpoints().filter(|_| target.takes_checkpoints()) {
             // A local run must not touch the bucket of the same file's topology on a cluster.
             let s3 =
                 self.checkpoints.as_ref().and_then(|it| it.s3.clone()).filter(|_| matches!(target, Target::Cluster));
@@ -160,6 +177,10 @@ impl Builder<'_> {
         let id = &component.id;
         let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
         let added = |added: Added| (added.rejected, added.late);
+        // Only checkpoints can be read.
+        if component.result().is_some() && !self.target.takes_checkpoints() {
+            return Ok(());
+        }
         if let Some(reading) = self.plan.reading(component) {
             self.delivery(component, reading);
         }
@@ -201,6 +222,10 @@ impl Builder<'_> {
                 self.sink(component, connector.as_ref())?;
                 self.describe_output(component, connector.as_ref());
                 (own(squall::REJECTED), Vec::new())
+            }
+            Kind::Result(result) => {
+                self.result(component, result);
+                return Ok(());
             }
             Kind::View(view) => {
                 let streams = self.input(component, &component.inputs[0]);

@@ -12,7 +12,7 @@ use crate::plan::{Plan, Reading, Run};
 
 impl Pipeline {
     /// Returns `true` if waiting output may bring a checkpoint forward.
-    fn commits_early(&self) -> bool {
+    pub(super) fn commits_early(&self) -> bool {
         // Each checkpoint costs such a sink a request or a file, and its rows appear no sooner.
         let rolls_files = |it: &Component| it.sink_facts().is_some_and(|facts| facts.rolls_files);
 
@@ -72,7 +72,7 @@ impl Builder<'_> {
             // After a rollback, nothing would remove a row that was written before its checkpoint.
             sink = sink.config(DEFER_SETTING, true);
         }
-        if matches!(self.target, Target::Cluster | Target::Resumable) && self.pipeline.commits_early() {
+        if self.target.takes_checkpoints() && self.pipeline.commits_early() {
             sink = sink.set(&EARLY_COMMIT, true);
         }
         if matches!(self.target, Target::Cluster) && self.pipeline.stages_at_destination(component) {

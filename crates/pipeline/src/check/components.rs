@@ -80,12 +80,15 @@ impl Checker<'_> {
         let mut common = Some(CommonKeys::default());
         if it.section != Section::View {
             common = self.reader.read_own::<CommonKeys>(node);
+        }
+        if !matches!(it.section, Section::View | Section::Result) {
             self.catalog.streams.insert(format!("{}.rejected", it.id()), StreamSchema::new(squall::rejected_columns()));
         }
         let (type_name, kind) = match it.section {
             Section::Spout => self.spout(it),
             Section::Sink => self.sink(it),
             Section::View => self.view(it),
+            Section::Result => self.result(it),
             Section::Bolt | Section::Table => self.bolt(it),
         }?;
         self.bolts.extend((it.section == Section::Bolt).then(|| it.id().to_owned()));

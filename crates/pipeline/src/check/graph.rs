@@ -19,6 +19,7 @@ pub(super) enum Section {
     Bolt,
     Sink,
     View,
+    Result,
 }
 
 impl Section {
@@ -29,6 +30,7 @@ impl Section {
             Self::Bolt => "bolt",
             Self::Sink => "sink",
             Self::View => "view",
+            Self::Result => "result",
         }
     }
 }
@@ -57,7 +59,7 @@ impl<'n> Declared<'n> {
                 let names = squall_sql::inputs(sql).map_err(|error| report_sql(&error, node, file, problems));
                 names.ok().map(|names| names.into_iter().map(|(name, range)| (name, node.place(file, range))).collect())
             }
-            (Section::Bolt | Section::Sink | Section::View, _) => {
+            (Section::Bolt | Section::Sink | Section::View | Section::Result, _) => {
                 let nodes = entry.node.get("input").map_or(&[][..], Node::one_or_many);
                 Some(nodes.iter().filter_map(|node| Some((node.as_text()?.to_owned(), node.span.clone()))).collect())
             }
@@ -77,7 +79,7 @@ impl<'n> Declared<'n> {
     fn outputs(&self, reader: &Self) -> Vec<String> {
         let suffixes: &[&str] = match self.section {
             Section::Table if reader.entry.node.get("sql").is_some() => &[""],
-            Section::Table | Section::View => &[],
+            Section::Table | Section::View | Section::Result => &[],
             Section::Spout if self.entry.node.get("event_time").is_some() => &["", ".rejected", ".late"],
             Section::Spout => &["", ".rejected"],
             Section::Bolt => &["", ".rejected", ".late"],
@@ -117,6 +119,7 @@ fn report_unknown(name: &str, span: &Span, declared: &[Declared<'_>], known: &[S
     match (declared.iter().find(|it| it.id() == owner(name)).map(|it| it.section), quoted) {
         (Some(Section::Table), _) => problem.help("a table can only be joined in SQL"),
         (Some(Section::View), _) => problem.help("a view has no output; read the view's input"),
+        (Some(Section::Result), _) => problem.help("a result has no output; read the result's input"),
         (Some(_), _) if name.ends_with(".late") => problem.help(LATE_HELP),
         (Some(Section::Sink), _) if name == owner(name) => problem.help("a sink has no output; read the sink's input"),
         (_, Some(quoted)) => problem.help(format!("did you mean `{quoted}`? In SQL, write it in double quotes")),

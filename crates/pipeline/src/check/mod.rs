@@ -10,6 +10,7 @@ mod event_time;
 mod functions;
 mod graph;
 mod paths;
+mod result;
 pub(crate) mod scaling;
 pub(crate) mod templates;
 mod upserts;
@@ -33,13 +34,13 @@ use crate::sql_file;
 
 /// The size limit of a pipeline file.
 pub const MAX_FILE_BYTES: usize = 256 << 10;
-/// The most spouts, bolts, sinks, views and tables in one file.
+/// The most spouts, bolts, sinks, views, results and tables in one file.
 const MAX_COMPONENTS: usize = 256;
 /// The longest name of a topology or component.
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 12] = [
+const SECTIONS: [&str; 13] = [
     "params",
     "checkpoints",
     "state",
@@ -49,6 +50,7 @@ const SECTIONS: [&str; 12] = [
     "bolt",
     "sink",
     "view",
+    "result",
     "table",
     "function",
     "test",
@@ -107,6 +109,7 @@ impl Pipeline {
         };
         let params = Params::new(&root, params, &mut problems);
         params.substitute(&mut root, &mut problems);
+        result::separate_names(&mut root);
 
         let known = problems.len();
         readable.check(&root, &mut problems);
@@ -160,6 +163,7 @@ impl Pipeline {
                     coerced,
                     quotable,
                     revision,
+                    omits_results: false,
                     notes,
                     original,
                     file_warnings,
@@ -186,6 +190,7 @@ pub(crate) fn read_document(
 
     let check = |mut root: Node, revision, problems: &mut Problems| {
         Params::default().substitute(&mut root, problems);
+        result::separate_names(&mut root);
         readable.check(&root, problems);
         if !has_valid_size(&root, problems) || !problems.is_empty() {
             return Vec::new();
@@ -218,7 +223,7 @@ fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {
 
 fn has_valid_size(root: &Node, problems: &mut Problems) -> bool {
     let count: usize =
-        ["spout", "bolt", "sink", "view", "table"].map(|section| root.section(section).len()).iter().sum();
+        ["spout", "bolt", "sink", "view", "result", "table"].map(|section| root.section(section).len()).iter().sum();
     if count > MAX_COMPONENTS {
         let problem = problems.general(format!("the file has {count} components; the limit is {MAX_COMPONENTS}"));
         problem.help("split it into several topologies");
@@ -271,12 +276,13 @@ impl<'a> Checker<'a> {
         if let Some(name) = root.get("name").filter(|name| name.as_text().is_some_and(|name| !is_valid_name(name))) {
             problems.at(&name.span, "invalid topology name").help(name_rule());
         }
-        for (section, help) in
-            [("spout", "add a [spout.NAME] section"), ("sink", "add a [sink.NAME] or [view.NAME] section")]
-        {
-            if root.section(section).is_empty() && (section == "spout" || root.section("view").is_empty()) {
-                problems.general(format!("the topology has no {section}")).help(help);
-            }
+        if root.section("spout").is_empty() {
+            problems.general("the topology has no spout").help("add a [spout.NAME] section");
+        }
+        if ["sink", "view", "result"].iter().all(|section| root.section(section).is_empty()) {
+            problems
+                .general("the topology has no sink")
+                .help("add a [sink.NAME], [result.NAME] or [view.NAME] section");
         }
         self.reader.read(root, &SECTIONS.map(String::from))
     }
@@ -309,6 +315,7 @@ impl<'a> Checker<'a> {
         paths::refuse_overlaps(&components, &tables, root, self.readable, &mut self.reader.problems);
         changes::check(&components, &tables, root, &mut self.reader.problems);
         upserts::check(&components, root, &mut self.reader.problems);
+        result::check(&components, root, &mut self.reader.problems);
         event_time::check(&components, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
     }
@@ -316,7 +323,7 @@ impl<'a> Checker<'a> {
     fn declare<'n>(&mut self, root: &'n Node) -> Vec<Declared<'n>> {
         let problems = &mut self.reader.problems;
         let mut declared: Vec<Declared<'n>> = Vec::new();
-        for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink, Section::View] {
+        for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink, Section::View, Section::Result] {
             for entry in root.section(section.name()) {
                 let (id, name) = (&entry.key, section.name());
                 if !matches!(entry.node.item, Item::Table(_)) {

@@ -8,7 +8,7 @@ use crate::problem::printable;
 /// Returns a warning for each such option. It does not quote the value, which may be a secret.
 pub(crate) fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let mut warnings = Vec::new();
-    for section in ["table", "spout", "bolt", "sink", "view"] {
+    for section in ["table", "spout", "bolt", "sink", "view", "result"] {
         for component in pipeline.root.section(section) {
             for option in component.node.entries() {
                 if has_placeholder(&option.node) && !takes_template(pipeline, section, &component.key, &option.key) {

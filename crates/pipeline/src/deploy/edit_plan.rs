@@ -26,6 +26,7 @@ impl Pipeline {
             sql_revision: self.effective_revision().number(),
             outdated: self.outdated(),
             has_facts: true,
+            implies_results: !self.omits_results,
             options: Some(self.hash_of_options()),
             ..Plan::default()
         }
@@ -83,6 +84,10 @@ impl Pipeline {
                 describe_sink(component, connector.facts(), is_final, &mut node);
             }
             Kind::View(_) => node.role = Role::View,
+            Kind::Result(_) => {
+                node.is_stateful = true;
+                node.is_result = true;
+            }
         }
         node
     }
@@ -112,7 +117,7 @@ impl Pipeline {
 
         match (&component.kind, component.type_name) {
             // An alert keeps its state.
-            (Kind::Sink { .. } | Kind::View(_), _) | (_, "alert") => None,
+            (Kind::Sink { .. } | Kind::View(_) | Kind::Result(_), _) | (_, "alert") => None,
             // The source checks that its server has stored the times.
             (Kind::Source { connector, .. }, _) if connector.facts().stores_arrival_times => None,
             (Kind::Source { keys, .. }, _) => keys.arrival_column.as_ref().map(|_| "arrival times or proctime()"),
@@ -148,7 +153,7 @@ impl Pipeline {
     }
 
     /// Returns the source after which the reader of an updating source is named.
-    fn shared_reader(&self, source: &Component) -> Option<&str> {
+    pub(crate) fn shared_reader(&self, source: &Component) -> Option<&str> {
         let Kind::Source { connector, .. } = &source.kind else { return None };
         connector.change_key()?;
 

@@ -69,6 +69,18 @@ impl Pipeline {
             self.schema_of(component).columns.iter().for_each(|column| add(&mut hash, &column.name));
         }
 
+        if let Some(result) = component.result() {
+            add(&mut hash, &result.stored_form());
+
+            // An edit of the totals would change the columns by which their earlier rows are removed.
+            let input = self.schema_of(component);
+            if input.is_updating() && !result.has_fixed_identity(input) {
+                for bolt in self.upstream(component).filter(|it| self.schema_of(it).is_updating()) {
+                    add(&mut hash, &self.logic_of(bolt).0);
+                }
+            }
+        }
+
         if follows_columns(component) {
             let columns = self.schema_of(component).columns.iter();
             columns.for_each(|column| add(&mut hash, &format!("{} {}", column.name, column.data_type)));
@@ -180,6 +192,7 @@ fn counts(section: &str, kind: &str, key: &str, role: Option<OptionRole>) -> boo
         (_, Some(_)) => section == "spout" && released::is_hashed(kind, key),
         // The other keys must stay free to change, so that a sink can be repaired.
         ("sink", None) => matches!(key, "type" | "emit"),
+        ("result", None) => false,
         (_, None) => !PLACEMENT.contains(&key) && !IGNORED.contains(&key),
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use squall::{Column, TopologyBuilder};
-use squall_control::edit::PLAN;
+use squall_control::edit::{PLAN, Plan};
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::setting::Setting;
 use squall_types::topology::settings::{
@@ -169,7 +169,7 @@ impl Pipeline {
         let mut topology = parsed.build(portable.parallelism, Target::Cluster)?.topology().clone();
         PORTABLE.write(&mut topology.config, portable.clone());
         OUTLINE.write(&mut topology.config, self.columns_setting());
-        let plan = parsed.edit_plan(&topology);
+        let plan = Plan { implies_results: !self.omits_results, ..parsed.edit_plan(&topology) };
         PLAN.write(&mut topology.config, plan);
 
         let guarantees = self.components.iter().filter_map(|sink| {

@@ -122,7 +122,7 @@ impl<'a> Writer<'a> {
                 file += &format!("{} = {}\n", key(&option.key), inline(&self.option("", option).item));
             }
         }
-        for section in ["table", "spout", "bolt", "sink", "view"] {
+        for section in ["table", "spout", "bolt", "sink", "view", "result"] {
             for component in root.section(section) {
                 file += &format!("[{section}.{}]\n", key(&component.key));
                 for option in component.node.entries() {

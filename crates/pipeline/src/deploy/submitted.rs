@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use squall_control::edit::{PLAN, Plan};
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::topology::Topology;
 use squall_types::topology::settings::AUTOSCALE;
@@ -28,6 +29,8 @@ pub struct Submitted<'a> {
     pub base_folder: Option<&'a Path>,
     /// The revision of the state from which the pipeline [continues](Pipeline::continuing), if there is any.
     pub sql_revision: Option<u32>,
+    /// Whether that state [lacks the results](Pipeline::without_implied_results) of materialized views.
+    pub omits_results: bool,
     /// The components that start empty all the same.
     pub reset: &'a [String],
 }
@@ -58,10 +61,11 @@ impl Submitted<'_> {
     pub fn compile(&self, workers: &[Worker], may_compact: bool, salt: u64) -> Result<Compiled, InvalidFile> {
         let readable = Readable::Submitted(self.files.clone());
         let pipeline = Pipeline::parse_latest("the text", self.text.as_bytes(), self.params, readable)?;
-        let pipeline = &match self.sql_revision {
+        let pipeline = match self.sql_revision {
             Some(revision) => pipeline.continuing(revision, self.reset)?,
             None => pipeline,
         };
+        let pipeline = &if self.omits_results { pipeline.without_implied_results(self.reset) } else { pipeline };
 
         let base = self.base_folder.unwrap_or(Path::new(""));
         let mut writer = Writer::new(pipeline, Path::new(""), base);
@@ -158,6 +162,11 @@ pub fn recompile(old: &Topology, files: &BTreeSet<String>) -> Result<serde_json:
         portable.params(|name| files.contains(name).then(|| PathBuf::from(".").join(name))).map_err(invalid)?;
     let pipeline = portable.parse(&params, Readable::Submitted(files.clone()))?;
     let mut topology = pipeline.describe(&portable, &pipeline)?;
+
+    let implies_results = PLAN.get(&old.config).is_some_and(|plan| plan.implies_results);
+    if let Some(plan) = PLAN.get(&topology.config) {
+        PLAN.write(&mut topology.config, Plan { implies_results, ..plan });
+    }
 
     // The portable file lacks the settings from `[scaling]` and from flags.
     for (key, value) in &old.config {

@@ -12,7 +12,7 @@ use crate::secrets::{is_secret_name, likely_secrets};
 /// The options of a component that affect only where and how fast it runs, and where its state is.
 pub(super) const PLACEMENT: [&str; 6] = ["parallelism", "tasks", "tag", "shared", "rate", "renamed_from"];
 /// The sections that declare the parts of a pipeline.
-pub(super) const SECTIONS: [&str; 6] = ["table", "spout", "bolt", "sink", "view", "function"];
+pub(super) const SECTIONS: [&str; 7] = ["table", "spout", "bolt", "sink", "view", "result", "function"];
 
 impl Pipeline {
     /// Returns `true` if the file says nothing about the pipeline's size or place.

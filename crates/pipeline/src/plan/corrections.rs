@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use squall::{DataType, OnLate};
-use squall_operators::{Corrections, additive_columns, additive_columns_through, can_complete};
+use squall_operators::{Corrections, ResultInput, additive_columns, additive_columns_through, can_complete};
 use squall_sql::physical::{Operator, PhysicalNode};
 
 use crate::model::{Component, Kind, Pipeline};
@@ -36,6 +36,7 @@ impl Pipeline {
                 !key.is_empty() && (connector.is_idempotent() || times.any(|column| key.contains(&column.name)))
             }
             Kind::View(view) => view.replaces_rows(),
+            Kind::Result(result) => result.has_fixed_identity(self.schema_of(reader)),
             Kind::Query { query, .. } if !query.is_stateful() && can_complete(query) => {
                 let readers = self.readers(&reader.id);
                 !readers.is_empty() && readers.iter().all(|reader| self.replaces_rows(reader))
@@ -48,6 +49,7 @@ impl Pipeline {
     fn adds_rows(&self, reader: &Component, input: &str, columns: &BTreeSet<usize>) -> bool {
         match &reader.kind {
             Kind::Sink { .. } | Kind::View(_) => !self.replaces_rows(reader),
+            Kind::Result(result) => result.input == ResultInput::Anonymous,
             Kind::Query { query, .. } => additive_columns_through(query, input, columns).is_some_and(|columns| {
                 columns.is_empty() || self.readers(&reader.id).iter().all(|it| self.adds_rows(it, &reader.id, &columns))
             }),

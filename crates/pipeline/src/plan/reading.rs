@@ -1,4 +1,4 @@
-//! Decides how each sink, view and alert reads an updating result.
+//! Decides how each sink, view, result and alert reads an updating result.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use squall_sql::StreamSchema;
 use crate::connectors::AnySink;
 use crate::document::Node;
 use crate::keys::Emit;
-use crate::model::{Component, Kind, Pipeline};
+use crate::model::{Component, DeclaredResult, Kind, Pipeline};
 
 const CHOICES: &str = "set format = \"debezium-json\" for its changes, or emit = \"final\" for the last result of input \
                        that ends; or write to PostgreSQL or Redis with a `key`, or to Kafka with emit = \"upsert\"";
@@ -29,6 +29,11 @@ impl Reading {
     /// Returns a reading by the result's shortest key, if it has one.
     pub fn by_own_key(delivery: Delivery, schema: &StreamSchema) -> Self {
         Self { delivery, key: schema.unique_keys().next().cloned(), is_final: delivery == Delivery::Final }
+    }
+
+    /// Returns upserts by the columns that identify a row of a result.
+    pub fn of_result(result: &DeclaredResult) -> Self {
+        Self { delivery: Delivery::Upserts, key: Some(result.layout.identity.clone()), is_final: false }
     }
 
     /// Returns upserts by the columns `names`, which must identify a row.
@@ -102,6 +107,7 @@ impl Pipeline {
                 let schema = self.schema_of(component);
                 schema.removes_rows().then(|| Reading::by_own_key(Delivery::Changes, schema))
             }
+            Kind::Result(result) => self.schema_of(component).is_updating().then(|| Reading::of_result(result)),
             Kind::Source { .. } | Kind::Query { .. } => None,
         }
     }

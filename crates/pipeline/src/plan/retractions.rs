@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_operators::{Corrections, Delivery};
+use squall_operators::{Corrections, Delivery, ResultInput};
 use squall_sql::physical::PhysicalNode;
 use squall_sql::{Query, StreamSchema};
 
@@ -16,7 +16,7 @@ use crate::model::{Component, Kind, Pipeline};
 pub(crate) struct Retractions {
     /// The queries that emit or read retractions.
     pub(super) queries: BTreeMap<String, Query>,
-    /// The sinks and alerts that get them.
+    /// The sinks, results and alerts that get them.
     pub(super) readings: BTreeMap<String, Reading>,
     /// The views that get them. They read the changes at once, because a row's removal comes from the same task as the row.
     pub(super) views: BTreeSet<String>,
@@ -118,6 +118,8 @@ impl Retractions {
                 self.queries.insert(id, query);
             }
             Kind::View(_) => _ = self.views.insert(id),
+            Kind::Result(result) if result.input == ResultInput::Anonymous => return None,
+            Kind::Result(result) => _ = self.readings.insert(id, Reading::of_result(result)),
             Kind::Source { .. } | Kind::Sink { reading: Some(_), .. } => {}
             Kind::Sink { connector, .. } => {
                 let schema = |input: &String| self.changed(pipeline, input).unwrap_or(&pipeline.streams[input]);

@@ -13,12 +13,12 @@ use super::options::Options;
 use super::queries::{Bolt, Graph};
 use super::settings::{self, Settings};
 use super::sources::{self, Source, calls_clock};
-use super::syntax::ast::{Column, ColumnKind, Script, Table, Word};
+use super::syntax::ast::{Column, ColumnKind, Property, Script, Table, Word};
 use super::syntax::lexer::tokens;
 use super::text::{Sql, identifier};
 use super::{connectors, inserts, nodes};
 use crate::document::Node;
-use crate::model::{Component, Kind};
+use crate::model::{Component, IMPLIED_KEY, Kind};
 use crate::problem::Problems;
 
 /// The most SQL in a document. Computed columns and some views are copied into each query that reads them.
@@ -145,7 +145,10 @@ impl<'a> Translator<'a> {
                 Some(table) if is_written => self.add_sink(table, checked),
                 Some(_) if self.script.templates.iter().any(|template| template.is(&name.text)) => {}
                 _ if self.graph.read.contains_key(name.text.as_str()) => {}
-                _ if self.script.view(&name.text).is_some_and(|view| view.is_materialized) => self.add_live_view(name),
+                _ if self.script.view(&name.text).is_some_and(|view| view.is_materialized) => {
+                    self.add_live_view(name);
+                    self.imply_result(name, checked);
+                }
                 _ => {
                     self.root
                         .warnings
@@ -196,6 +199,23 @@ impl<'a> Translator<'a> {
         nodes::set(&mut view, &["input"], name);
         nodes::set(&mut view, &["title"], name);
         self.add("view", &format!("{}-view", name.text), view);
+    }
+
+    /// Declares the result of a materialized view that has a key, unless a setting declares it or nothing can read it.
+    fn imply_result(&mut self, name: &Word, checked: &[Component]) {
+        let has_setting = |prefix: &str| self.script.settings.iter().any(|it| it.key.text.starts_with(prefix));
+        let has_key = checked.iter().any(|component| match &component.kind {
+            Kind::Query { query, .. } if component.id == name.text => query.output().unique_keys().next().is_some(),
+            _ => false,
+        });
+        let is_off = |it: &Property| it.key.text == "squall.checkpoints.enabled" && it.value.text == "false";
+
+        let is_readable = !self.script.settings.iter().any(is_off) && !has_setting("squall.checkpoints.s3");
+        if has_key && is_readable && !has_setting(&format!("squall.result.{}.", name.text)) {
+            let mut result = nodes::table(&name.span);
+            nodes::set(&mut result, &[IMPLIED_KEY], true);
+            self.add("result", &name.text, result);
+        }
     }
 
     fn add_sink(&mut self, table: &Table, checked: &[Component]) {

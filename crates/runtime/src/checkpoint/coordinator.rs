@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
-use squall_component::checkpoint::format::{CheckpointId, Manifest, TaskEntry};
+use squall_component::checkpoint::format::{CheckpointId, Manifest, ResultEntry, TaskEntry};
 use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
 use squall_component::checkpoint::{
     CheckpointError, Command, Outage, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry,
@@ -17,6 +17,7 @@ use squall_component::clock::{Clock, nanos};
 use squall_component::store::StoreError;
 use squall_engine::checkpoint::{self as protocol, Action, Ended, Event};
 use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
+use squall_types::result::RESULT;
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::{Checked, Checkpoints};
 use squall_types::{Timestamp, codes};
@@ -140,6 +141,10 @@ pub struct Coordinator {
     unassigned: Unassigned,
     /// The tasks that have been saved for the checkpoint in progress.
     entries: Vec<TaskEntry>,
+    /// The results of the latest checkpoint.
+    results: Vec<ResultEntry>,
+    /// Whether the readers of a result wait for every change.
+    follows_input: bool,
     all_assigned: bool,
     began_ns: u64,
     /// The longest pause of a lane in the current checkpoint.
@@ -192,6 +197,12 @@ impl Coordinator {
                 has_committed_restored: is_committed.into(),
                 ..Shared::default()
             })),
+            results: claim.restored().map(|manifest| manifest.results.clone()).unwrap_or_default(),
+            follows_input: topology
+                .components()
+                .iter()
+                .filter_map(|it| RESULT.get(&it.config))
+                .any(|it| it.follows_input),
             claim,
             topology: topology.clone(),
             topology_version: 0,
@@ -362,7 +373,12 @@ impl Coordinator {
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
             Report::Request => Event::Request,
-            Report::Changed => Event::Changed,
+            Report::Changed => {
+                if self.follows_input {
+                    self.protocol.output_waits();
+                }
+                Event::Changed
+            }
             Report::Finished => Event::Finished,
             Report::Closed => Event::Closed,
         };
@@ -431,6 +447,8 @@ impl Coordinator {
         manifest.topology_version = self.topology_version;
         manifest.taken_at_ms = millis(self.clock.timestamp(self.began_ns));
         manifest.duration_ms = (self.clock.now_ns() - self.began_ns) / 1_000_000;
+        manifest.list_results(&self.topology, &self.results, ends_rebuild);
+        self.results.clone_from(&manifest.results);
 
         // A replay reports the positions of splits that no task has taken over yet.
         if ends_rebuild {

@@ -81,6 +81,10 @@ impl<H: Head> Lane<H> {
             self.chain.run.open_tokens = Some(0);
             let requester = participant.clone();
             self.chain.run.request_checkpoint = Some(Box::new(move |delay| requester.request_after(delay)));
+            let reporter = participant.clone();
+            self.chain.run.report_output = Some(Box::new(move || reporter.report(LaneReport::Output)));
+            self.chain.run.next_checkpoint =
+                participant.generation().manifest.as_ref().map_or(0, |it| it.id.number) + 1;
             self.chain.nodes.iter_mut().for_each(|node| node.participant = Some(participant.clone()));
         }
         Self { ceiling: checkpoints.as_ref().and_then(Ceiling::of), checkpoints, ..self }
@@ -213,6 +217,7 @@ impl<H: Head> Lane<H> {
         if !self.settle(checkpoints).await {
             return;
         }
+        self.chain.run.next_checkpoint = number + 1;
         for outputs in self.chain.nodes.iter().map(|node| &node.outputs) {
             outputs.tap.iter().for_each(|tap| outputs.task_ids.iter().for_each(|task| tap.barrier(*task, number)));
         }

@@ -118,6 +118,11 @@ impl StreamSchema {
     pub fn unique_keys(&self) -> impl Iterator<Item = &Vec<usize>> {
         self.update_key.iter().chain(&self.keys)
     }
+
+    /// Returns the sets of columns that identify a row of a result that only appends, such as a window and its key.
+    pub fn row_keys(&self) -> impl Iterator<Item = &Vec<usize>> {
+        self.row_keys.iter()
+    }
 }
 
 /// Returns `true` if an intermediate column keeps this name as a field. State refers to those fields, so the rule is fixed.

@@ -8,6 +8,7 @@ mod job;
 mod merge;
 mod policy;
 mod prefetch;
+mod read_only;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use self::expiry::Horizons;
 use self::job::{Job, Pending};
 use self::merge::Inputs;
 use self::prefetch::Waits;
+pub use self::read_only::ReadOnlyMap;
 use crate::error::Result;
 use crate::pool::{Pool, SMALL_BYTES};
 use crate::run::Run;

@@ -136,6 +136,9 @@ spec:
           ports:
             - { name: grpc, containerPort: {{ $grpc }} }
             - { name: http, containerPort: {{ add $grpc 1 }} }
+            {{- if eq $role "master" }}
+            - { name: postgres, containerPort: 7432 }
+            {{- end }}
           livenessProbe:
             # The kernel would still accept a TCP probe for a frozen daemon.
             httpGet: { path: /healthz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }

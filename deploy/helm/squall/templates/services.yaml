@@ -18,6 +18,10 @@ spec:
       port: {{ if eq $role "master" }}7400{{ else }}7500{{ end }}
     - name: http
       port: {{ if eq $role "master" }}7401{{ else }}7501{{ end }}
+    {{- if eq $role "master" }}
+    - name: postgres
+      port: 7432
+    {{- end }}
 ---
 # Limits evictions, so that masters keep their quorum and a worker's executors have somewhere to go.
 apiVersion: policy/v1

@@ -16,6 +16,7 @@ mod proof;
 mod python;
 mod recipes;
 mod released;
+mod results;
 mod sensors;
 mod site;
 mod soak;

@@ -26,6 +26,11 @@ pub(super) trait Daemon: Sized {
         None
     }
 
+    /// Returns the address at which it serves PostgreSQL's protocol, if it does.
+    fn postgres_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
     /// Returns the daemon's readiness.
     fn readiness(&self) -> Readiness;
 
@@ -63,6 +68,10 @@ impl Daemon for squall_master::Node {
 
     fn dashboard_url(&self) -> Option<String> {
         self.dashboard().map(str::to_owned)
+    }
+
+    fn postgres_address(&self) -> Option<SocketAddr> {
+        self.postgres()
     }
 
     fn readiness(&self) -> Readiness {
@@ -136,6 +145,7 @@ pub(super) fn announcement<P: Daemon>(daemon: &P, data_dir: PathBuf) -> Ready {
         grpc: grpc.to_string(),
         http: http.map(|address| address.to_string()),
         dashboard: daemon.dashboard_url(),
+        postgres: daemon.postgres_address(),
         data_dir,
     }
 }

@@ -21,6 +21,8 @@ pub use background::Background;
 pub use master::master;
 pub use node::{NodeArgs, NodeConfig, node, node_config, offline_master};
 pub use renewal::{public_key, sign};
+#[cfg(feature = "results")]
+pub use setup::log;
 pub use setup::{Certified, data_dir, file_layers, layers, load, read};
 pub use up::{UpArgs, up};
 pub use worker::worker;

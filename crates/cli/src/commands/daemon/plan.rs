@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use squall_daemon::config::{Configured as _, Effective, Origin};
-use squall_master::config::MasterConfig;
+use squall_master::config::{MasterConfig, RESULTS_OFFSET};
 use squall_worker::config::Secrets;
 use tokio::net::TcpSocket;
 
@@ -17,13 +17,14 @@ use crate::error::CliError;
 const WORKERS: u16 = squall_worker::config::PORT - squall_master::config::PORT;
 /// Settings that a multi-process cluster refuses, because each master would need its own value or the workers could not
 /// use them.
-const REFUSED_SETTINGS: [&str; 10] = [
+const REFUSED_SETTINGS: [&str; 11] = [
     "name",
     "masters",
     "advertise",
     "insecure",
     "http.listen",
     "dashboard.hosts",
+    "results.listen",
     "tls.cert",
     "tls.key",
     "tls.ca",
@@ -103,13 +104,17 @@ pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Sha
     {
         for name in named(role, count) {
             let folder = data_dir.join(&name);
-            let own = [
+            let mut own = vec![
                 ("--name", name.clone()),
                 ("--listen", format!("127.0.0.1:{}", ports.of(&name, from)?)),
                 ("--masters", list.clone()),
                 ("--http-listen", format!("127.0.0.1:{}", ports.of(&format!("{name}-http"), from)?)),
                 ("--data-dir", folder.display().to_string()),
             ];
+            if role == "master" {
+                let first = if from == 0 { 0 } else { from.checked_add(RESULTS_OFFSET).unwrap_or(0) };
+                own.push(("--results-listen", format!("127.0.0.1:{}", ports.of(&format!("{name}-results"), first)?)));
+            }
             let own = own.into_iter().map(|(flag, value)| (flag.to_owned(), value));
             let arguments = own.chain(argument.iter().cloned()).flat_map(|(flag, value)| [flag, value]).collect();
             plan.push(Start { role, name, data_dir: folder, arguments });

@@ -118,6 +118,7 @@ impl Started {
             grpc: parsed["grpc"].as_str().unwrap_or_default().to_owned(),
             http: parsed["http"].as_str().map(str::to_owned),
             dashboard: parsed["dashboard"].as_str().map(str::to_owned),
+            postgres: parsed["postgres"].as_str().and_then(|address| address.parse().ok()),
             data_dir: self.data_dir.clone(),
         })
     }

@@ -20,15 +20,17 @@ pub(super) struct Ready {
     pub http: Option<String>,
     /// The URL of a master's dashboard.
     pub dashboard: Option<String>,
+    /// The address at which a master serves results over PostgreSQL's protocol.
+    pub postgres: Option<SocketAddr>,
     pub data_dir: PathBuf,
 }
 
 impl Ready {
     pub(super) fn json(&self) -> Value {
-        let Self { role, name, pid, grpc, http, dashboard, data_dir } = self;
+        let Self { role, name, pid, grpc, http, dashboard, postgres, data_dir } = self;
         json!({
             "role": role, "name": name, "pid": pid, "grpc": grpc, "http": http, "dashboard": dashboard,
-            "data_dir": data_dir,
+            "postgres": postgres, "data_dir": data_dir,
         })
     }
 
@@ -65,16 +67,17 @@ pub(super) fn announce(processes: &[Ready], data_dir: &std::path::Path, output: 
             let all: Vec<_> = processes.iter().map(Ready::json).collect();
             let line = json!({
                 "connect": connect, "name": first.name, "grpc": first.grpc, "http": first.http, "data_dir": data_dir, "pids": pids,
-                "processes": all, "dashboard": first.dashboard,
+                "processes": all, "dashboard": first.dashboard, "postgres": first.postgres,
             });
             write(&format!("{line}\n"))
         }
         Output::Table | Output::Wide => write(&format!(
-            "squall is up: {} master(s) and {} worker(s) on this machine, data in {}; check it with `squall --connect {connect} status`\n{}",
+            "squall is up: {} master(s) and {} worker(s) on this machine, data in {}; check it with `squall --connect {connect} status`\n{}{}",
             masters.len(),
             processes.len() - masters.len(),
             data_dir.display(),
-            first.dashboard.as_ref().map(|url| format!("dashboard: {url}\n")).unwrap_or_default()
+            first.dashboard.as_ref().map(|url| format!("dashboard: {url}\n")).unwrap_or_default(),
+            first.postgres.map(|it| format!("results: psql -h {} -p {}\n", it.ip(), it.port())).unwrap_or_default(),
         )),
     }
 }
@@ -87,7 +90,8 @@ mod tests {
     fn a_wildcard_address_is_never_announced() {
         let reached = |grpc: &str| {
             let (name, grpc, data_dir) = (String::new(), grpc.to_owned(), PathBuf::new());
-            let ready = Ready { role: "master", name, pid: 1, grpc, http: None, dashboard: None, data_dir };
+            let ready =
+                Ready { role: "master", name, pid: 1, grpc, http: None, dashboard: None, postgres: None, data_dir };
             ready.reached_at(Some(&"node-1:7400".parse().unwrap())).grpc
         };
         assert_eq!(["0.0.0.0:7400", "127.0.0.1:7400"].map(reached), ["node-1:7400", "127.0.0.1:7400"]);

@@ -93,7 +93,8 @@ fn allow_files() {
     }
 }
 
-pub(super) fn log(log: &Log) {
+/// Sends the process's log to stderr.
+pub fn log(log: &Log) {
     let level = match log.level {
         LogLevel::Off => LevelFilter::OFF,
         LogLevel::Error => LevelFilter::ERROR,

@@ -1,10 +1,10 @@
-//! Chooses a data directory and an HTTP port, so that several `squall up` clusters can run on one machine.
+//! Chooses a data directory and ports, so that several `squall up` clusters can run on one machine.
 
 use std::fs::{File, TryLockError};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use squall_master::config::PORT;
+use squall_master::config::{PORT, RESULTS_OFFSET};
 
 /// The file that a cluster locks while it uses the default directory.
 const LOCK: &str = "up.lock";
@@ -37,6 +37,13 @@ pub(super) fn http_address(default: SocketAddr, listen: SocketAddr) -> SocketAdd
     let next = listen.port().checked_add(1).filter(|_| listen.port() != 0);
     let mut candidates = [default.port()].into_iter().chain(next).map(|port| SocketAddr::new(default.ip(), port));
     candidates.find(|it| it.port() != listen.port() && is_free(*it)).unwrap_or_else(|| SocketAddr::new(default.ip(), 0))
+}
+
+/// Returns the loopback port at its usual distance from `listen` if that is free, else one that the system chooses.
+pub(super) fn results_address(listen: SocketAddr) -> SocketAddr {
+    let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let usual = listen.port().checked_add(RESULTS_OFFSET).filter(|port| listen.port() != 0 && is_free(at(*port)));
+    at(usual.unwrap_or(0))
 }
 
 fn is_free(address: SocketAddr) -> bool {

@@ -73,6 +73,9 @@ pub fn up(args: &UpArgs, output: Output) -> Result<ExitCode, CliError> {
     if effective.is_default("http.listen") {
         effective.config.http.listen = effective.config.http.listen.map(|it| side_by_side::http_address(it, listen));
     }
+    if effective.is_default("results.listen") {
+        effective.config.results.listen = Some(side_by_side::results_address(listen));
+    }
     if args.masters.is_some() || args.workers.is_some() {
         let count = (args.masters.unwrap_or(1), args.workers.unwrap_or(1));
         let (shared, stop) = (Shared::of(&effective)?, args.daemon.until_stdin_ends);

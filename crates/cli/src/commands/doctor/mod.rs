@@ -106,10 +106,14 @@ fn configured(args: &DoctorArgs) -> Result<(Targets, Vec<Finding>), CliError> {
         let named = |setting: &str| format!("{role}'s {setting}");
         [Some((named("listen"), listen)), http.map(|http| (named("http.listen"), http))].into_iter().flatten()
     };
+    let of_master = |config: &squall_master::config::MasterConfig| {
+        let results = config.results.listen.map(|address| ("master's results.listen".to_owned(), address));
+        listens("master", config.listen, config.http.listen).chain(results)
+    };
     Ok(match args.role {
         Role::Master => {
             let config = load(&DaemonArgs::<squall_master::config::MasterConfig>::of_file(file))?;
-            let listens = listens("master", config.listen, config.http.listen).collect();
+            let listens = of_master(&config).collect();
             let (data_dirs, masters) = (vec![config.data_dir.clone()], config.masters.clone());
             (Targets { listens, data_dirs, masters, has_slots: false }, vec![certificate(&config)])
         }
@@ -123,8 +127,7 @@ fn configured(args: &DoctorArgs) -> Result<(Targets, Vec<Finding>), CliError> {
             let node_config = node_config(&file)?;
             let (master, worker) = (node_config.master.config, node_config.worker.config);
             let certificates = vec![certificate(&master), certificate(&worker)];
-            let of_master = listens("master", master.listen, master.http.listen);
-            let listens = of_master.chain(listens("worker", worker.listen, worker.http.listen)).collect();
+            let listens = of_master(&master).chain(listens("worker", worker.listen, worker.http.listen)).collect();
             let (data_dirs, masters) = (vec![master.data_dir, worker.data_dir], master.masters);
             (Targets { listens, data_dirs, masters, has_slots: true }, certificates)
         }

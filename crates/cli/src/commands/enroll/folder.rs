@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use squall_daemon::certs::{Authority, Identity, NodeKey, Request, has_node_authority};
 use squall_daemon::chain;
-use squall_master::config::AuthorityFiles;
+use squall_master::config::{AuthorityFiles, RESULTS_OFFSET};
 use toml::Value;
 
 use super::addresses;
@@ -171,7 +171,9 @@ impl Folder {
             return shared + &worker;
         }
 
-        let master = daemon("master", 0) + &line("tls.authority_key", self.quoted(AUTHORITY_KEY));
+        let master = daemon("master", 0)
+            + &line("tls.authority_key", self.quoted(AUTHORITY_KEY))
+            + &line("results.listen", machine.listening(RESULTS_OFFSET).into());
         format!("{shared}\n[master]\n{master}tokens.required = true\n\n[worker]\n{worker}")
     }
 

@@ -93,7 +93,9 @@ impl Machine {
             |_| unusable(format!("{:?} is not a host", self.host), "pass a DNS name or an IP address, without a port");
         self.advertised(0).parse::<HostPort>().map_err(invalid)?;
 
-        for address in [0, 1, WORKER_OFFSET, WORKER_OFFSET + 1].map(|offset| self.listening(offset)) {
+        for address in [0, 1, squall_master::config::RESULTS_OFFSET, WORKER_OFFSET, WORKER_OFFSET + 1]
+            .map(|offset| self.listening(offset))
+        {
             let taken = |error| unusable(format!("cannot listen on {address}: {error}"), "pass another --port");
             TcpListener::bind(&address).map_err(taken)?;
         }

@@ -53,8 +53,8 @@ pub enum Continues {
     Savepoint(Option<Plan>),
 }
 
-/// Returns the revision of SQL that the state of the pipeline `name` needs, or `None` without state.
-async fn revision_of(state: Continues, name: &str, session: &mut Session) -> Result<Option<u32>, CliError> {
+/// Returns the parts of the plan that the state of the pipeline `name` fixes, or `None` without state.
+async fn plan_of(state: Continues, name: &str, session: &mut Session) -> Result<Option<Plan>, CliError> {
     let call = |link| {
         let request = v1::GetTopologyRequest { name: name.to_owned() };
         async move { TopologiesClient::new(link).get(request).await }
@@ -65,10 +65,13 @@ async fn revision_of(state: Continues, name: &str, session: &mut Session) -> Res
         Continues::Savepoint(plan) => plan,
         Continues::Update => match session.client.ask(call).await {
             Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => return Ok(None),
-            topology => return Ok(Some(topology?.sql_revision)),
+            topology => {
+                let v1::Topology { sql_revision, implies_results, .. } = topology?;
+                Some(Plan { sql_revision, implies_results, ..Plan::default() })
+            }
         },
     };
-    Ok(Some(plan.unwrap_or_default().sql_revision))
+    Ok(Some(plan.unwrap_or_default()))
 }
 
 /// Checks a file against the cluster's workers. The package is `runtime`, or else this binary.
@@ -83,9 +86,12 @@ pub async fn prepare(
     let system = |what| move |source| CliError::System { what, source };
     let mut pipeline = load(file, params)?;
     if pipeline.follows_state()
-        && let Some(revision) = revision_of(state, pipeline.name(), session).await?
+        && let Some(plan) = plan_of(state, pipeline.name(), session).await?
     {
-        pipeline = pipeline.continuing(revision, reset)?;
+        pipeline = pipeline.continuing(plan.sql_revision, reset)?;
+        if !plan.implies_results {
+            pipeline = pipeline.without_implied_results(reset);
+        }
     }
 
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };

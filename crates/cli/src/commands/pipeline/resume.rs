@@ -32,7 +32,10 @@ pub(super) fn keep_revision(
         None if from.path().is_some() => from.plan(),
         None => return Ok(pipeline),
     };
-    Ok(pipeline.continuing(plan.unwrap_or_default().sql_revision, &args.reset)?)
+
+    let plan = plan.unwrap_or_default();
+    let pipeline = pipeline.continuing(plan.sql_revision, &args.reset)?;
+    Ok(if plan.implies_results { pipeline } else { pipeline.without_implied_results(&args.reset) })
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, CliError> {

@@ -10,6 +10,7 @@ use squall_component::program::StartErrorExt as _;
 use squall_control::edit::Review;
 use squall_pipeline::{Pipeline, Session};
 use squall_types::duration;
+use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::progress::{Progress, REFRESH};
@@ -18,6 +19,7 @@ use super::ui::{Ui, guarantees};
 use super::{FileArgs, read, runtime_options};
 use crate::client::Output;
 use crate::commands::checkpoints::{EditArgs, FromArgs};
+use crate::commands::results::LocalResults;
 use crate::error::{CliError, PipelineError};
 use crate::output::{View as _, write_stderr};
 
@@ -52,6 +54,30 @@ pub struct RunArgs {
     /// Port of the dashboard [default: 7480, or a free port if that is taken]
     #[arg(long, value_name = "PORT", requires = "ui")]
     ui_port: Option<u16>,
+    /// Port at which psql reads the results [default: 7432, or a free port if that is taken]
+    #[arg(long, value_name = "PORT")]
+    pg_port: Option<u16>,
+}
+
+/// The servers that outlive one version of the file.
+pub(super) struct Servers {
+    ui: Option<Ui>,
+    results: LocalResults,
+}
+
+impl Servers {
+    /// Serves a run's results. Returns its temporary state folder, unless it has one of its own.
+    fn show_results(&self, pipeline: &Pipeline, args: &RunArgs, output: Output) -> Result<Option<TempDir>, CliError> {
+        let failed = |source| CliError::System { what: "create a temporary state folder", source };
+        let temporary = args.state.is_none().then(TempDir::new).transpose().map_err(failed)?;
+        let state = args.state.as_deref().or(temporary.as_ref().map(TempDir::path)).expect("one folder is set");
+
+        let service = self.results.show(pipeline, state, args.pg_port, self.ui.is_some(), output)?;
+        if let Some(ui) = &self.ui {
+            ui.set_results(service);
+        }
+        Ok(temporary)
+    }
 }
 
 /// One version of a pipeline's file.
@@ -73,9 +99,10 @@ impl Loaded {
 pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let loaded = (!args.watch).then(|| Loaded::parse(args, &read(&args.file.file)?)).transpose()?;
     let ui = args.ui.then(|| Ui::start(args.ui_port)).transpose()?;
+    let servers = Servers { ui, results: LocalResults::default() };
     match loaded {
-        Some(loaded) => run_once(args, loaded, ui.as_ref(), output, None),
-        None => super::watch::watch(args, ui.as_ref(), output),
+        Some(loaded) => run_once(args, loaded, &servers, output, None),
+        None => super::watch::watch(args, &servers, output),
     }
 }
 
@@ -84,10 +111,11 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
 pub(super) fn run_once(
     args: &RunArgs,
     Loaded { mut pipeline, session }: Loaded,
-    ui: Option<&Ui>,
+    servers: &Servers,
     output: Output,
     supervisor: Option<oneshot::Sender<Stopper>>,
 ) -> Result<ExitCode, CliError> {
+    let ui = servers.ui.as_ref();
     let resumes = args.state.is_some() || args.from.path().is_some();
     if args.edit.delete_stale && !resumes {
         return Err(PipelineError::WrongOption("--delete-stale needs --state").into());
@@ -98,7 +126,13 @@ pub(super) fn run_once(
         pipeline = super::resume::keep_revision(pipeline, args.state.as_deref(), &args.from, &args.edit)?;
     }
     let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
-    let mut topology = pipeline.local(options.cores, resumes)?;
+
+    // Without the dashboard, a run whose input ends would take its results with it.
+    let serves_results = !pipeline.results().is_empty() && (args.ui || !outline.bounded);
+    let mut topology = match serves_results && !resumes {
+        true => pipeline.local_with_results(options.cores)?,
+        false => pipeline.local(options.cores, resumes)?,
+    };
     if !resumes {
         pipeline.add_required_checkpoints(&mut topology);
     }
@@ -110,13 +144,17 @@ pub(super) fn run_once(
         ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
         ui.set_topology(&program, guarantees(&outline, args.state.is_some()));
     }
+    let temporary = if serves_results { servers.show_results(&pipeline, args, output)? } else { None };
     if output != Output::Json {
         outline.warnings.iter().for_each(|warning| write_stderr(&format!("warning: {warning}\n")));
         review.iter().flat_map(Review::notes).for_each(|note| write_stderr(&format!("note: {note}\n")));
+        if !serves_results && !pipeline.results().is_empty() {
+            write_stderr("note: the input ends, so the results can be read only with --ui\n");
+        }
     }
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
-    if let Some(folder) = &args.state {
+    if let Some(folder) = args.state.as_deref().or(temporary.as_ref().map(TempDir::path)) {
         runner = runner.state_dir(folder);
     }
     if let Some(path) = args.from.path() {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use futures_util::stream::BoxStream;
 use squall::{Cause, Monitor, Outcome, Program};
-use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
+use squall_dashboard::{Backend, Dashboard, Grpc, LocalRun, Site};
 use squall_host::LiveSlot;
 use squall_pipeline::{ComponentOutline, Outline, Session};
 use squall_proto::v1;
@@ -38,6 +38,7 @@ pub(super) struct Ui {
 struct Run {
     topology: Mutex<v1::Topology>,
     slot: LiveSlot,
+    results: Mutex<Option<Grpc>>,
 }
 
 impl Run {
@@ -97,6 +98,11 @@ impl Ui {
         let has_views = squall_proto::live::view_components(program.topology()).next().is_some();
         let (name, page) = (&program.topology().topology().name, if has_views { "/views" } else { "" });
         self.announce(&format!("topologies/{name}{page}"));
+    }
+
+    /// Sets the service of the run's results.
+    pub fn set_results(&self, service: Option<Grpc>) {
+        *squall_types::lock(&self.run.results) = service;
     }
 
     /// Shows the slot that has started.
@@ -174,5 +180,9 @@ impl LocalRun for Run {
 
     fn views(&self, topology: &str) -> Result<BoxStream<'static, v1::ViewUpdate>, Status> {
         self.slot.open_views(topology)
+    }
+
+    fn results(&self) -> Option<Grpc> {
+        squall_types::lock(&self.results).clone()
     }
 }

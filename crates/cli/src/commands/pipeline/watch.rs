@@ -8,8 +8,8 @@ use std::time::Duration;
 use squall::Stopper;
 use tokio::sync::oneshot;
 
+use super::run::Servers;
 use super::run::{Loaded, RunArgs, run_once};
-use super::ui::Ui;
 use crate::client::Output;
 use crate::error::{CliError, PipelineError, report};
 use crate::output::write_stderr;
@@ -105,7 +105,7 @@ impl Watcher<'_> {
 }
 
 /// Runs the file, and again after each change, until Ctrl-C. The errors of a version are printed and do not end the command.
-pub(super) fn watch(args: &RunArgs, ui: Option<&Ui>, output: Output) -> Result<ExitCode, CliError> {
+pub(super) fn watch(args: &RunArgs, servers: &Servers, output: Output) -> Result<ExitCode, CliError> {
     let mut watcher = Watcher { args, output, seen: super::read(&args.file.file)?, scripts: Scripts::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
@@ -116,7 +116,7 @@ pub(super) fn watch(args: &RunArgs, ui: Option<&Ui>, output: Output) -> Result<E
         version = std::thread::scope(|scope| {
             scope.spawn(move || {
                 // If the file is invalid, `start` is dropped unused, which tells the watcher that nothing is running.
-                let ran = version.map(move |loaded| run_once(args, loaded, ui, output, Some(start)));
+                let ran = version.map(move |loaded| run_once(args, loaded, servers, output, Some(start)));
                 if let Some(Err(error)) = ran {
                     report(&error, Some(output));
                 }

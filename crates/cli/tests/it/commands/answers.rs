@@ -197,6 +197,7 @@ fn executors(cluster_state: ClusterState) -> Vec<v1::Executor> {
 fn summary(cluster_state: ClusterState) -> v1::TopologySummary {
     let placed = executors(cluster_state).iter().filter(|executor| executor.slot.is_some()).count();
     v1::TopologySummary {
+        idle: false,
         release: String::new(),
         group: String::new(),
         has_text: false,
@@ -239,6 +240,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
     let killed = cluster_state == ClusterState::Red;
     let state = if killed { v1::TopologyState::Killed } else { v1::TopologyState::Active };
     v1::Topology {
+        implies_results: true,
         log_level: String::new(),
         opening: Vec::new(),
         unproven: Vec::new(),
@@ -467,6 +469,7 @@ pub fn created_token() -> v1::CreateTokenResponse {
 
 pub fn tokens(cluster_state: ClusterState) -> v1::TokensResponse {
     let token = |id: &str, user: &str, role: v1::TokenRole, expires_at_ms| v1::Token {
+        results: Vec::new(),
         id: id.to_owned(),
         user: user.to_owned(),
         role: role.into(),

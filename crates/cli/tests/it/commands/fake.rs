@@ -214,6 +214,9 @@ impl Cluster for Service {
     async fn create_token(&self, _: Request<v1::CreateTokenRequest>) -> Answer<v1::CreateTokenResponse> {
         self.answer(|_| answers::created_token())
     }
+    async fn create_result_token(&self, _: Request<v1::CreateResultTokenRequest>) -> Answer<v1::CreateTokenResponse> {
+        self.answer(|_| answers::created_token())
+    }
     async fn tokens(&self, _: Request<v1::TokensRequest>) -> Answer<v1::TokensResponse> {
         self.answer(answers::tokens)
     }

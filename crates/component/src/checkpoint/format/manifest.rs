@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
 use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
+use squall_types::result::RESULT;
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Keying, key_groups_of_task};
@@ -45,6 +46,26 @@ pub struct Manifest {
     /// The number of the pipeline's latest finished rebuild, or 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebuild: u64,
+    /// The results that clients can read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<ResultEntry>,
+}
+
+/// Describes a result to the server that reads it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultEntry {
+    /// The name under which clients read it.
+    pub name: String,
+    /// The stored name of its bolt.
+    pub component: String,
+    /// Its [`Layout`](squall_types::result::Layout). A server of another release must be able to skip it.
+    pub layout: serde_json::Value,
+    /// The number of the first checkpoint since the result last started empty.
+    pub since: u64,
+    /// The same, but without counting complete rebuilds.
+    pub complete_since: u64,
+    /// Whether all sources before it have read their first snapshot.
+    pub is_loaded: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -198,7 +219,37 @@ impl Manifest {
             abandoned: None,
             plan: PLAN.get(&topology.topology().config),
             rebuild: REBUILD.get(&topology.topology().config).map_or(0, |it| it.number),
+            results: Vec::new(),
         }
+    }
+
+    /// Lists the results of `topology`. `previous` has those of the checkpoint before. `ends_rebuild` says whether this
+    /// checkpoint ends the topology's rebuild.
+    pub fn list_results(&mut self, topology: &Checked, previous: &[ResultEntry], ends_rebuild: bool) {
+        let is_complete = ends_rebuild && REBUILD.get(&topology.topology().config).is_some_and(|it| it.since.is_none());
+        let has_loaded = |id: &String| {
+            let spout = topology.components().iter().find(|it| it.id.as_str() == id);
+            let tasks = spout.map_or(&[][..], |spout| self.tasks_of(spout.stored_name()));
+            !tasks.is_empty() && tasks.iter().all(|task| task.has_loaded)
+        };
+
+        let mut results = Vec::new();
+        for bolt in topology.components() {
+            let Some(declared) = RESULT.get(&bolt.config) else { continue };
+            let before = previous.iter().find(|it| it.name == declared.name);
+            let continued = before.filter(|it| it.component == bolt.stored_name());
+            let rebuilt = before.filter(|_| is_complete);
+
+            results.push(ResultEntry {
+                component: bolt.stored_name().to_owned(),
+                layout: serde_json::json!(declared.layout),
+                since: continued.map_or(self.id.number, |it| it.since),
+                complete_since: continued.or(rebuilt).map_or(self.id.number, |it| it.complete_since),
+                is_loaded: declared.snapshots.iter().all(has_loaded),
+                name: declared.name,
+            });
+        }
+        self.results = results;
     }
 
     /// Reads the manifest of a committed checkpoint.

@@ -110,6 +110,7 @@ pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::Topolo
         group: shape.origin().map(|origin| origin.group.clone()).unwrap_or_default(),
         has_text: shape.origin().is_some_and(|origin| origin.has_text),
         usage: None,
+        idle: false,
     }
 }
 
@@ -212,6 +213,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         unproven: Vec::new(),
         rebuilding: false,
         sql_revision: settings::sql_revision(topology),
+        implies_results: settings::implies_results(topology),
     }
 }
 

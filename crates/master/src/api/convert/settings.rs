@@ -29,6 +29,12 @@ pub(super) fn sql_revision(topology: &Deployed) -> u32 {
     plan.and_then(|plan| plan["sql_revision"].as_u64()?.try_into().ok()).unwrap_or(0)
 }
 
+/// Returns `true` if a pipeline's materialized views have their results.
+pub(super) fn implies_results(topology: &Deployed) -> bool {
+    let plan = topology.shape().checked().topology().config.get(PLAN.key());
+    plan.is_some_and(|plan| plan["implies_results"] == true)
+}
+
 /// Returns the guarantees that a topology's description states for its sinks.
 pub(crate) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
     let stated = GUARANTEES.get(&topology.shape().checked().topology().config).unwrap_or_default();

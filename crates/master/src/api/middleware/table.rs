@@ -11,6 +11,8 @@ pub(crate) enum Access {
     Role(Role),
     /// Users with the `read` role, and workers. The service restricts a worker to the packages that it runs.
     Package,
+    /// Users with the `read` role, and tokens for results. The service restricts those to their results.
+    Results,
     /// Worker daemons.
     Worker,
     /// Other masters.
@@ -55,6 +57,10 @@ const fn one(path: &'static str, role: Role, place: Place) -> Call {
 
 const fn to_leader(path: &'static str, access: Access) -> Call {
     Call { path, access, place: Place::Leader, sends: Sends::One }
+}
+
+const fn of_results(path: &'static str) -> Call {
+    Call { path, access: Access::Results, place: Place::Here, sends: Sends::One }
 }
 
 const fn many(path: &'static str, access: Access, place: Place) -> Call {
@@ -111,6 +117,7 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Cluster/Why", Role::Read, Place::LeaderOrStale),
     one("/squall.v1.Cluster/Backup", Role::Admin, Place::Leader),
     one("/squall.v1.Cluster/CreateToken", Role::Admin, Place::Leader),
+    one("/squall.v1.Cluster/CreateResultToken", Role::Admin, Place::Leader),
     one("/squall.v1.Cluster/Tokens", Role::Admin, Place::Leader),
     one(REVOKE_TOKEN, Role::Admin, Place::Leader),
     many("/squall.v1.Blobs/Put", Access::Role(Role::Operate), Place::Leader),
@@ -125,6 +132,14 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Bucket/Set", Role::Admin, Place::Leader),
     one("/squall.v1.Bucket/Remove", Role::Admin, Place::Leader),
     one("/squall.v1.Bucket/Prune", Role::Admin, Place::Leader),
+    of_results("/squall.v1.Results/List"),
+    of_results("/squall.v1.Results/Read"),
+    of_results("/squall.v1.Results/Query"),
+    of_results("/squall.v1.Results/Follow"),
+    one("/squall.internal.v1.ResultFeed/Watch", Role::Operate, Place::Here),
+    one("/squall.internal.v1.ResultFeed/ReadFile", Role::Operate, Place::Here),
+    one("/squall.internal.v1.ResultFeed/Authenticate", Role::Operate, Place::Here),
+    one("/squall.internal.v1.ResultFeed/Report", Role::Operate, Place::Here),
     many("/squall.v1.WorkerLink/Link", Access::Worker, Place::Leader),
     to_leader("/squall.internal.v1.Store/Access", Access::Worker),
     to_leader(ACCESS_FILE, Access::Worker),

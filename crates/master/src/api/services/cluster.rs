@@ -5,8 +5,9 @@ use std::sync::Arc;
 use squall_control::registry::{Daemons, RegistryCommand};
 use squall_control::{Audit, Command, EventKind, NewToken, TokenId};
 use squall_proto::v1::{self, cluster_server::Cluster};
-use squall_types::cluster::{MasterName, RaftId, TopologyName, UnixMillis, WorkerName};
+use squall_types::cluster::{MasterName, RaftId, Role, TopologyName, UnixMillis, WorkerName};
 use squall_types::codes;
+use squall_types::result::Scope;
 use tonic::{Request, Response, Status};
 
 use super::watch::{self, Events};
@@ -23,6 +24,31 @@ use crate::tokens::Secret;
 pub(crate) struct ClusterService(pub Arc<Core>);
 
 impl ClusterService {
+    async fn issue_token(
+        &self,
+        meta: ProposalMeta,
+        user: &str,
+        role: Role,
+        expires_at_ms: u64,
+        create: impl FnOnce(NewToken) -> Command + Send,
+    ) -> Result<Response<v1::CreateTokenResponse>, Status> {
+        let random = &self.0.env.random;
+        let secret = Secret::new(random.bytes());
+        let id = TokenId::new(random.number());
+        let expires_at = Some(expires_at_ms).filter(|at| *at > 0).map(UnixMillis::new);
+        let token = NewToken { id, user: read::parsed("user", user)?, role, hash: secret.hash(), expires_at };
+
+        let outcome = self.0.decide(meta, create(token)).await?;
+        if outcome.repeated {
+            return Err(repeated_token().into());
+        }
+        Ok(Response::new(v1::CreateTokenResponse {
+            applied: Some(convert::applied(&outcome)),
+            token: secret.reveal().to_owned(),
+            id: id.to_string(),
+        }))
+    }
+
     async fn change<T>(
         &self,
         request: Request<T>,
@@ -231,21 +257,24 @@ impl Cluster for ClusterService {
         let request = request.into_inner();
         let role = read::role(request.role())?;
         let meta = read::meta(request.mutation, context)?;
-        let random = &self.0.env.random;
-        let secret = Secret::new(random.bytes());
-        let id = TokenId::new(random.number());
-        let expires_at = Some(request.expires_at_ms).filter(|at| *at > 0).map(UnixMillis::new);
-        let user = read::parsed("user", &request.user)?;
-        let token = NewToken { id, user, role, hash: secret.hash(), expires_at };
-        let outcome = self.0.decide(meta, Command::CreateToken(token)).await?;
-        if outcome.repeated {
-            return Err(repeated_token().into());
+        self.issue_token(meta, &request.user, role, request.expires_at_ms, Command::CreateToken).await
+    }
+
+    async fn create_result_token(
+        &self,
+        request: Request<v1::CreateResultTokenRequest>,
+    ) -> Result<Response<v1::CreateTokenResponse>, Status> {
+        let context = read::context(&request)?;
+        let v1::CreateResultTokenRequest { mutation, user, results, expires_at_ms } = request.into_inner();
+        if !(1..=Scope::MAX_NAMES).contains(&results.len()) {
+            return Err(Fault::field("results", format!("a token has from 1 to {} results", Scope::MAX_NAMES)).into());
         }
-        Ok(Response::new(v1::CreateTokenResponse {
-            applied: Some(convert::applied(&outcome)),
-            token: secret.reveal().to_owned(),
-            id: id.to_string(),
-        }))
+        if let Some(name) = results.iter().find(|name| !Scope::is_valid_name(name)) {
+            return Err(Fault::field("results", format!("{name:?} is not PIPELINE.RESULT or PIPELINE.*")).into());
+        }
+
+        let create = |token| RegistryCommand::CreateResultToken(token, results).into();
+        self.issue_token(read::meta(mutation, context)?, &user, Role::Read, expires_at_ms, create).await
     }
 
     async fn tokens(&self, _: Request<v1::TokensRequest>) -> Result<Response<v1::TokensResponse>, Status> {
@@ -257,6 +286,7 @@ impl Cluster for ClusterService {
             role: convert::role(token.role).into(),
             created_at_ms: token.created_at.get(),
             expires_at_ms: convert::millis(token.expires_at),
+            results: token.results.clone(),
         };
         Ok(Response::new(v1::TokensResponse { tokens: state.tokens().map(token).collect() }))
     }

@@ -74,6 +74,7 @@ pub(super) fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
         Caller::Worker(name) if name != worker => {
             Err(Denied::NotA { who: caller.to_string(), needs: format!("worker {worker}") }.into())
         }
+        Caller::ResultReader { .. } => Ok(caller.may_be_worker(worker)?),
         Caller::Worker(_) | Caller::Master(_) | Caller::Anyone | Caller::User { .. } => Ok(()),
     }
 }

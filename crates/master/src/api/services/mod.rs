@@ -20,6 +20,8 @@ mod pipeline_input;
 pub(crate) mod pipelines;
 pub(crate) mod read;
 mod rebalance;
+pub(crate) mod result_feed;
+pub(crate) mod results;
 mod rollback;
 mod scaling;
 pub(crate) mod secrets;

@@ -297,6 +297,7 @@ impl Topologies for TopologiesService {
         let issues = health::topology_issues(&state, &view, now, None);
         let summary = |topology: &Deployed| v1::TopologySummary {
             usage: usage::of_topology(&view, topology),
+            idle: view.checkpoints.iter().any(|it| it.topology == topology.name().as_str() && it.stats.idle),
             ..convert::with_issues(convert::summary(topology, &view.reported), &issues)
         };
         let topologies = state.topologies().values().map(summary).collect();

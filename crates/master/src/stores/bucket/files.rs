@@ -48,6 +48,12 @@ pub(crate) async fn access(
     checkpoint_files::access(core, topology, operation).await
 }
 
+/// Reads a file for a result server, on any master. Unlike a restore, that must not slow down the checkpoints.
+pub(crate) async fn read_for_results(core: &Core, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
+    checkpoint_files::validate(&operation)?;
+    read(core, topology, operation, Reader::Leader).await
+}
+
 /// Returns a page of the files that the topology's current lineage has in the bucket, or `None` if it is not marked.
 fn list(core: &Core, topology: &TopologyName, request: &ListFiles) -> Answer<Option<FileResult>> {
     let state = core.read();

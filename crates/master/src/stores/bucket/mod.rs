@@ -15,7 +15,7 @@ mod proof;
 mod removal;
 
 pub(crate) use client::{Client, LastClient, SEALED_AS};
-pub(crate) use files::{Reader, access, begin_upload, end_upload};
+pub(crate) use files::{Reader, access, begin_upload, end_upload, read_for_results};
 pub(crate) use inventory::Inventory;
 pub(crate) use maintenance::maintain;
 pub(crate) use proof::{prove_everywhere, prove_here};

@@ -78,6 +78,7 @@ fn compile(file: &str, sql_revision: u32) -> Topology {
         files: &files,
         base_folder: Some(Path::new("/data")),
         sql_revision: Some(sql_revision),
+        omits_results: true,
         reset: &[],
     };
     let compiled = submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{file}: {invalid}"));

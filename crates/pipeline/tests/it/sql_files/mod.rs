@@ -33,8 +33,15 @@ fn valid(text: &str) -> Pipeline {
 /// Compiles text as a master does.
 fn submit(text: &str) -> Result<Compiled, InvalidFile> {
     let base_folder = Some(Path::new("/data"));
-    let submitted =
-        Submitted { text, params: &[], files: &BTreeSet::new(), base_folder, sql_revision: None, reset: &[] };
+    let submitted = Submitted {
+        text,
+        params: &[],
+        files: &BTreeSet::new(),
+        base_folder,
+        sql_revision: None,
+        omits_results: false,
+        reset: &[],
+    };
 
     submitted.compile(&[], true, 1)
 }

@@ -9,7 +9,7 @@ use squall_pipeline::{AdHocQuery, Form, InvalidFile, Outline, Results, Session};
 use super::interrupt::Interrupt;
 use super::printer::{Printer, Style, Target};
 use super::{Emit, SqlArgs};
-use crate::client::Output;
+use crate::client::{Output, Settings};
 use crate::commands::pipeline::progress::{Progress, REFRESH};
 use crate::commands::pipeline::runtime_options;
 use crate::commands::pipeline::summary::Summary;
@@ -25,6 +25,8 @@ pub(super) struct Executor<'a> {
     /// The format of diagnostics.
     pub output: Output,
     pub ui: Option<&'a Ui>,
+    /// Set if queries read a cluster's results.
+    pub cluster: Option<Settings>,
 }
 
 /// One run of a query.

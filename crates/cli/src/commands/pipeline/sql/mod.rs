@@ -1,5 +1,6 @@
 //! `squall sql`: runs ad hoc queries.
 
+mod cluster;
 mod editor;
 mod execute;
 mod grid;
@@ -29,6 +30,7 @@ Examples:
   squall sql \"SELECT payment, count(*) AS n FROM 'taxis.csv' GROUP BY ALL ORDER BY n DESC\"
   tail -f access.log | squall sql \"SELECT status, count(*) FROM stdin GROUP BY ALL\"
   squall sql --with plant.toml \"SELECT * FROM readings WHERE temp > 90\"
+  squall sql --cluster \"SELECT road, avg(speed) FROM traffic.speeds GROUP BY road\"
 
 -o json prints one object for each row, and -o csv prints CSV.";
 
@@ -38,6 +40,9 @@ Examples:
 pub struct SqlArgs {
     /// Queries to run, separated by semicolons [default: start a shell]
     query: Option<String>,
+    /// Read the results of the cluster's pipelines, as PIPELINE.RESULT
+    #[arg(long, conflicts_with_all = ["with", "save", "emit", "cores", "run_for", "ui"])]
+    cluster: bool,
     /// Let queries read the sources, tables and bolts of this pipeline, without running its sinks
     #[arg(long, value_name = "FILE")]
     with: Option<PathBuf>,
@@ -106,7 +111,8 @@ pub fn sql(args: &SqlArgs, flags: &SettingsFlags) -> Result<ExitCode, CliError> 
             ui.announce("query");
         }
     }
-    let executor = Executor { args, session: &session, style, output, ui: ui.as_ref() };
+    let cluster = args.cluster.then(|| settings(&SettingsFlags { output: None, ..flags.clone() })).transpose()?;
+    let executor = Executor { args, session: &session, style, output, ui: ui.as_ref(), cluster };
     let script = match &args.query {
         Some(query) => query.clone(),
         None if io::stdin().is_terminal() && io::stdout().is_terminal() => return shell::run(&executor),

@@ -78,8 +78,25 @@ pub(super) struct Printer {
 impl Printer {
     /// Creates a printer. If `redraws` is set, it redraws the current rows in place until the query ends.
     pub fn new(results: &Results, style: Style, is_live: bool, redraws: bool) -> Self {
-        let (mut columns, is_terminal) = (results.columns().to_vec(), io::stdout().is_terminal());
-        let has_changes = results.form() == Form::Changes;
+        Self::of_columns(results.columns(), results.form() == Form::Changes, style, is_live, redraws)
+    }
+
+    /// Prints a complete result. Returns `false` if the reader of the output has gone.
+    pub fn print_all(columns: &[Column], style: Style, rows: &[Vec<Value>]) -> Result<bool, CliError> {
+        let mut printer = Self::of_columns(columns, false, style, false, false);
+        for chunk in rows.chunks(HELD_ROWS) {
+            for row in chunk {
+                printer.add(row);
+            }
+            printer.flush();
+        }
+        printer.flush();
+        printer.written
+    }
+
+    fn of_columns(columns: &[Column], has_changes: bool, style: Style, is_live: bool, redraws: bool) -> Self {
+        let mut columns = columns.to_vec();
+        let is_terminal = io::stdout().is_terminal();
         match style {
             Style::Json if has_changes => columns.extend(Delivery::Log.columns()),
             _ => columns.extend(has_changes.then(|| Column::new("op", DataType::Text))),

@@ -6,8 +6,10 @@ use squall::{Column, DataType};
 use squall_formats::{EncodeOptions, Encoder, Format};
 use squall_pipeline::{Session, split_statements};
 
+use super::cluster;
 use super::execute::Executor;
 use super::printer::{Style, Target};
+use crate::client::Settings;
 use crate::error::{CliError, PipelineError};
 use crate::file::{PartialFile, sync_name};
 use crate::output::{Table, write, write_exact};
@@ -49,6 +51,9 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
     let refuse = |cause: String| Err(PipelineError::Command(cause).into());
     let (command, argument) = first_word(statement);
     let style = if command.starts_with('.') { Style::Table { is_wide: true } } else { executor.style };
+    if let Some(settings) = executor.cluster.as_ref().filter(|_| !matches!(command.as_str(), ".help" | ".functions")) {
+        return run_on_cluster(settings, statement, style);
+    }
 
     let printed = match command.as_str() {
         ".help" => HELP.to_owned(),
@@ -84,6 +89,23 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
         _ => return executor.execute(statement, None),
     };
     write(&printed).map(|()| true)
+}
+
+fn run_on_cluster(settings: &Settings, statement: &str, style: Style) -> Result<bool, CliError> {
+    let (command, argument) = first_word(statement);
+    if command == ".tables" || command == "show" && (is_only(argument, "tables") || is_only(argument, "views")) {
+        let rows =
+            cluster::list(settings)?.into_iter().map(|it| [format!("{}.{}", it.pipeline, it.name), it.key.join(", ")]);
+        return list(["NAME", "KEY"], rows, "no pipeline has results", style);
+    }
+    if !matches!(command.as_str(), ".describe" | "describe" | "desc") {
+        return cluster::execute(settings, statement, style);
+    }
+
+    let Some((columns, _)) = cluster::query(settings, &format!("SELECT * FROM {argument} LIMIT 0"))? else {
+        return Ok(false);
+    };
+    list(["COLUMN", "TYPE"], columns.into_iter().map(|it| [it.name, it.data_type.to_string()]), "no columns", style)
 }
 
 /// Returns the argument of `EXPLAIN` without Flink's `PLAN FOR`.

@@ -76,12 +76,13 @@ pub(crate) fn admit(
         Access::Open => Ok(()),
         Access::Master => caller.may_be_master(),
         // The service checks the worker's name, which arrives in its first message.
-        Access::Worker if matches!(caller, Caller::User { .. }) => {
+        Access::Worker if matches!(caller, Caller::User { .. } | Caller::ResultReader { .. }) => {
             Err(Denied::NotA { who: caller.to_string(), needs: "worker".to_owned() })
         }
         Access::Worker => Ok(()),
         Access::Package if matches!(caller, Caller::Worker(_)) => Ok(()),
         Access::Package => caller.require_role(Role::Read),
+        Access::Results => caller.results().map(drop),
         Access::Role(role) => caller.require_role(role),
     };
     allowed.map_err(|denied| Rejection { denied, actor: caller.actor() })?;

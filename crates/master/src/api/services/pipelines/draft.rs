@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::{Value, json};
-use squall_control::edit::{PLAN, Review, UnsafeEdit};
+use squall_control::edit::{PLAN, Plan, Review, UnsafeEdit};
 use squall_control::registry::Runtime;
 use squall_control::{Deployed, Lifecycle, Origin};
 use squall_proto::v1;
@@ -24,7 +24,7 @@ use crate::api::services::{edits, overrides, read, rebalance};
 use crate::core::Core;
 use crate::pipelines::compiler::own_binary;
 use crate::pipelines::diff;
-use crate::pipelines::protocol::{Compiled, Problem};
+use crate::pipelines::protocol::{Compiled, Problem, Request};
 use crate::pipelines::source::{self, HIDDEN_ATTACHMENT, Hidden, Source};
 
 /// A change that is ready to be planned or applied.
@@ -169,10 +169,9 @@ impl Draft {
         // A repeated request finds the pipeline that it has created.
         let savepoint = savepoint.filter(|_| existing.is_none());
 
-        let revision = |it: &Topology| PLAN.get(&it.config).unwrap_or_default().sql_revision;
-        let of_existing = existing.as_ref().map(|it| revision(it.topology.shape().checked().topology()));
-        let of_state = of_existing.or(savepoint.as_ref().map(Savepoint::sql_revision));
-        input.request.sql_revision = of_state.filter(|old| request.rebuild.is_none() && *old != revision(&topology));
+        let of_existing = existing.as_ref().map(|it| plan_of(it.topology.shape().checked().topology()));
+        let of_state = of_existing.or(savepoint.as_ref().map(Savepoint::plan)).filter(|_| request.rebuild.is_none());
+        let differs_by_state = follow_state(&mut input.request, of_state.as_ref(), &plan_of(&topology));
         input.request.reset.clone_from(&request.reset);
 
         // Only the first compilation gives the name, and so the inputs that an existing pipeline fixes.
@@ -186,10 +185,10 @@ impl Draft {
                     .await
                     .map_err(|fault| runtimes::lost(&name, &fault))?;
                 compiled = workspace.compile(&workspace.program(), &input.request).await?.map_err(invalid)?;
-            } else if salt.is_some() || !input.request.may_compact || input.request.sql_revision.is_some() {
+            } else if salt.is_some() || !input.request.may_compact || differs_by_state {
                 compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
             }
-        } else if input.request.sql_revision.is_some() {
+        } else if differs_by_state {
             compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
         }
         drop(workspace);
@@ -364,4 +363,15 @@ fn invalid(problems: Vec<Problem>) -> Fault {
 
     let code = problems.first().and_then(|it| it.code.parse().ok()).unwrap_or(codes::BAD_REQUEST);
     Fault::new(tonic::Code::InvalidArgument, code, cause, next_step)
+}
+
+fn plan_of(topology: &Topology) -> Plan {
+    PLAN.get(&topology.config).unwrap_or_default()
+}
+
+/// Makes a request fit the state whose plan is `old`. Returns `true` if it then gives another plan than `new`.
+fn follow_state(request: &mut Request, old: Option<&Plan>, new: &Plan) -> bool {
+    request.sql_revision = old.map(|old| old.sql_revision).filter(|revision| *revision != new.sql_revision);
+    request.omits_results = old.is_some_and(|old| !old.implies_results) && new.nodes.iter().any(|it| it.is_result);
+    request.sql_revision.is_some() || request.omits_results
 }

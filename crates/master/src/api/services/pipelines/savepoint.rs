@@ -38,9 +38,9 @@ impl Savepoint {
         Ok(Some(Self { pieces, plan: plan.ok_or_else(missing)? }))
     }
 
-    /// Returns the revision of SQL that has written the state.
-    pub(super) fn sql_revision(&self) -> u32 {
-        self.plan.as_ref().map_or(0, |plan| plan.sql_revision)
+    /// Returns the plan of the pipeline that has written the state. It is empty if none is recorded.
+    pub(super) fn plan(&self) -> Plan {
+        self.plan.clone().unwrap_or_default()
     }
 
     /// Reviews the differences from the pipeline that wrote the savepoint, and makes `description` start from it.

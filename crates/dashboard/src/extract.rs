@@ -13,7 +13,7 @@ use crate::failure::Failure;
 /// A JSON body. Its content type is required, because an HTML form on another site cannot set it.
 ///
 /// The client has `SECONDS` to send it.
-pub(super) struct Body<T, const SECONDS: u64 = 10>(pub T);
+pub(crate) struct Body<T, const SECONDS: u64 = 10>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned, const SECONDS: u64> FromRequest<S> for Body<T, SECONDS> {
     type Rejection = Failure;
@@ -26,7 +26,7 @@ impl<S: Send + Sync, T: DeserializeOwned, const SECONDS: u64> FromRequest<S> for
 }
 
 /// The query parameters.
-pub(super) struct Params<T>(pub T);
+pub(crate) struct Params<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     type Rejection = Failure;
@@ -38,7 +38,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
 }
 
 /// The topology's name in the path, or a tuple of all names in the path.
-pub(super) struct Name<T = String>(pub T);
+pub(crate) struct Name<T = String>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Name<T> {
     type Rejection = Failure;

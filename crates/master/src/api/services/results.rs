@@ -1,0 +1,98 @@
+//! The public `Results` gRPC service, which passes each call on to this master's result server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use squall_proto::v1::results_client::ResultsClient;
+use squall_proto::v1::results_server::Results;
+use squall_proto::{Failure, v1};
+use squall_types::result::Scope;
+use squall_types::{codes, lock};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::read;
+use crate::api::fault::{Answer, Fault};
+use crate::core::Core;
+use crate::results::declared_results;
+
+/// The time for which a call waits for the server to start.
+const START_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) struct ResultsService(pub Arc<Core>);
+
+fn unavailable(cause: &str) -> Fault {
+    let cause = format!("this master's result server is not available: {cause}");
+    Fault::new(tonic::Code::Unavailable, codes::RESULT_SERVER_FAILED, cause, "try again, or use another master")
+}
+
+/// Gives a code to the error of a broken connection to the server.
+fn explain(status: Status) -> Status {
+    if Failure::from_status(&status).is_some() { status } else { unavailable("it has stopped").into() }
+}
+
+fn pass_stream<T: 'static>(response: Result<Response<Streaming<T>>, Status>) -> Reply<Stream<T>> {
+    Ok(Response::new(response.map_err(explain)?.into_inner().map_err(explain).boxed()))
+}
+
+impl ResultsService {
+    fn has_server(&self) -> bool {
+        let is_running = self.0.results.channel.borrow().is_some();
+        is_running || self.0.read().topologies().values().any(|topology| !declared_results(topology).is_empty())
+    }
+
+    /// Returns a client of the server, and the request with its caller's scope.
+    async fn pass<T: Send>(&self, request: Request<T>) -> Answer<(ResultsClient<Channel>, Request<T>)> {
+        let scope = read::context(&request)?.caller.results()?.join(" ");
+        let mut request = Request::new(request.into_inner());
+        request.metadata_mut().insert(Scope::HEADER, scope.parse().map_err(|error| Fault::field("token", error))?);
+
+        if !self.has_server() {
+            let next_step = "apply a pipeline that has a [result.NAME] section";
+            return Err(Fault::new(tonic::Code::NotFound, codes::UNKNOWN_RESULT, "no pipeline has results", next_step));
+        }
+
+        let mut channel = self.0.results.channel.subscribe();
+        let started = tokio::time::timeout(START_TIME, channel.wait_for(Option::is_some)).await;
+        let Some(channel) = started.ok().and_then(|channel| channel.ok()?.clone()) else {
+            let failure = lock(&self.0.results.failure);
+            return Err(unavailable(failure.as_ref().map_or("it is starting", |failure| &failure.cause)));
+        };
+        Ok((ResultsClient::new(channel), request))
+    }
+}
+
+type Stream<T> = BoxStream<'static, Result<T, Status>>;
+type Reply<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl Results for ResultsService {
+    type QueryStream = Stream<v1::QueryResultsResponse>;
+    type FollowStream = Stream<v1::ResultEvent>;
+
+    async fn list(&self, request: Request<v1::ListResultsRequest>) -> Reply<v1::ListResultsResponse> {
+        if !self.has_server() {
+            return Ok(Response::new(v1::ListResultsResponse::default()));
+        }
+        let (mut server, request) = self.pass(request).await?;
+        Ok(Response::new(server.list(request).await.map_err(explain)?.into_inner()))
+    }
+
+    async fn read(&self, request: Request<v1::ReadResultRequest>) -> Reply<v1::ReadResultResponse> {
+        let (mut server, request) = self.pass(request).await?;
+        Ok(Response::new(server.read(request).await.map_err(explain)?.into_inner()))
+    }
+
+    async fn query(&self, request: Request<v1::QueryResultsRequest>) -> Reply<Self::QueryStream> {
+        let (mut server, request) = self.pass(request).await?;
+        pass_stream(server.query(request).await)
+    }
+
+    async fn follow(&self, request: Request<v1::FollowResultsRequest>) -> Reply<Self::FollowStream> {
+        let (mut server, request) = self.pass(request).await?;
+        pass_stream(server.follow(request).await)
+    }
+}

@@ -1,0 +1,64 @@
+//! What the rest of a master knows about its result server.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use squall_control::Deployed;
+use squall_proto::v1;
+use squall_types::cluster::RaftId;
+use squall_types::lock;
+use squall_types::result::RESULT;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+/// The most issues that are kept for one master.
+const MAX_ISSUES: usize = 8;
+
+/// A pipeline's health, and whether it is idle.
+pub(crate) type Condition = (v1::Health, bool);
+
+/// Returns the names of the results that a topology's current version has.
+pub(crate) fn declared_results(topology: &Deployed) -> Vec<String> {
+    // Reading only the name also works for a pipeline of a newer release.
+    let components = topology.shape().checked().components().iter();
+    components.filter_map(|it| Some(it.config.get(RESULT.key())?["name"].as_str()?.to_owned())).collect()
+}
+
+#[derive(Default)]
+pub(crate) struct ResultServer {
+    /// The connection to the server, while it answers.
+    pub channel: watch::Sender<Option<Channel>>,
+    /// The leader's latest report, by topology.
+    pub conditions: watch::Sender<BTreeMap<String, Condition>>,
+    /// The reason why the server has ended, until its successor has run for a while.
+    pub failure: Mutex<Option<v1::Concern>>,
+    /// The issues that the server has reported.
+    issues: Mutex<Vec<v1::Concern>>,
+    /// The issues that other masters have reported to this one as the leader.
+    of_members: Mutex<BTreeMap<RaftId, Vec<v1::Concern>>>,
+}
+
+impl ResultServer {
+    pub fn set_issues(&self, mut issues: Vec<v1::Concern>) {
+        issues.truncate(MAX_ISSUES);
+        *lock(&self.issues) = issues;
+    }
+
+    pub fn own_issues(&self) -> Vec<v1::Concern> {
+        let failure = lock(&self.failure).clone();
+        failure.into_iter().chain(lock(&self.issues).iter().cloned()).collect()
+    }
+
+    /// Records the issues from a member's latest response.
+    pub fn record(&self, member: RaftId, mut issues: Vec<v1::Concern>) {
+        issues.truncate(MAX_ISSUES);
+        lock(&self.of_members).insert(member, issues);
+    }
+
+    /// Returns the issues of all current members.
+    pub fn all_issues(&self, is_member: impl Fn(RaftId) -> bool) -> Vec<v1::Concern> {
+        let mut reported = lock(&self.of_members);
+        reported.retain(|id, _| is_member(*id));
+        self.own_issues().into_iter().chain(reported.values().flatten().cloned()).collect()
+    }
+}

@@ -1,0 +1,226 @@
+//! The checkpoint that is served for each pipeline.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use squall_proto::v1;
+use squall_types::result::{Position, Scope};
+use tokio::sync::watch;
+
+use crate::error::{Error, Kind, Result, suggest};
+use crate::table::Table;
+
+/// The time for which a request waits for a position.
+const POSITION_WAIT: Duration = Duration::from_secs(10);
+/// The time for which a request waits until the server has loaded a pipeline for the first time.
+const LOAD_WAIT: Duration = Duration::from_secs(3);
+
+/// The results of one checkpoint.
+pub(crate) struct Snapshot {
+    pub position: Position,
+    pub taken_at_ms: u64,
+    pub tables: BTreeMap<String, Result<Arc<Table>>>,
+}
+
+/// A pipeline at one moment.
+#[derive(Clone, Default)]
+pub(crate) struct View {
+    pub pipeline: String,
+    /// The results of its current version, which no checkpoint may have yet.
+    pub declared: Vec<String>,
+    pub health: v1::Health,
+    pub is_idle: bool,
+    pub snapshot: Option<Arc<Snapshot>>,
+    /// Whether the pipeline has a checkpoint that is newer than `snapshot`.
+    pub is_loading: bool,
+    /// The reason why that checkpoint is not served.
+    pub problem: Option<String>,
+}
+
+impl View {
+    /// Returns the names of the results in a scope.
+    pub fn names<'a>(&'a self, scope: &Scope) -> Vec<&'a str> {
+        let stored = self.snapshot.iter().flat_map(|snapshot| snapshot.tables.keys());
+        let mut names = Vec::from_iter(stored.chain(&self.declared).map(String::as_str));
+        names.retain(|name| scope.allows(&self.pipeline, name));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    pub fn table(&self, name: &str, scope: &Scope) -> Result<Arc<Table>> {
+        let pipeline = &self.pipeline;
+        if !scope.allows(pipeline, name) {
+            return Err(forbidden(&format!("{pipeline}.{name}")));
+        }
+        if let Some(table) = self.snapshot.as_ref().and_then(|snapshot| snapshot.tables.get(name)) {
+            return table.clone();
+        }
+
+        if !self.declared.iter().any(|declared| declared == name) {
+            let next_step = suggest(name, self.names(scope).into_iter(), "add a [result.NAME] section to its file");
+            return Err(Error::new(
+                Kind::Unknown,
+                format!("the pipeline `{pipeline}` has no result `{name}`"),
+                next_step,
+            ));
+        }
+        Err(match &self.problem {
+            Some(problem) => not_ready(pipeline, name, problem),
+            None if self.is_loading => not_ready(pipeline, name, "the server is loading its checkpoint"),
+            None => not_ready(pipeline, name, "no checkpoint has it yet"),
+        })
+    }
+
+    pub fn position(&self) -> Option<Position> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.position)
+    }
+
+    pub fn freshness(&self) -> v1::Freshness {
+        // The pipeline can be well while this server is not.
+        let health = if self.problem.is_some() { self.health.max(v1::Health::Amber) } else { self.health };
+
+        v1::Freshness {
+            pipeline: self.pipeline.clone(),
+            position: self.position().map(|position| position.to_string()).unwrap_or_default(),
+            checkpoint_at_ms: self.snapshot.as_ref().map_or(0, |snapshot| snapshot.taken_at_ms),
+            health: health.into(),
+            idle: self.is_idle && !self.is_loading,
+        }
+    }
+
+    pub fn describe(&self, name: &str, scope: &Scope) -> v1::ResultInfo {
+        let info = v1::ResultInfo { pipeline: self.pipeline.clone(), name: name.to_owned(), ..Default::default() };
+        let table = match self.table(name, scope) {
+            Ok(table) => table,
+            Err(error) => return v1::ResultInfo { problem: error.cause, ..info },
+        };
+
+        let layout = &table.layout;
+        v1::ResultInfo {
+            columns: crate::json::describe(&layout.columns),
+            key: layout.names(&layout.key),
+            order: layout.names(layout.order.as_slice()).concat(),
+            identity: layout.names(&layout.identity),
+            bytes: table.bytes,
+            freshness: Some(self.freshness()),
+            ..info
+        }
+    }
+}
+
+pub(crate) fn not_ready(pipeline: &str, name: &str, reason: &str) -> Error {
+    let cause = format!("the result `{pipeline}.{name}` cannot be read yet: {reason}");
+    Error::new(Kind::NotReady, cause, format!("try again later; `squall why {pipeline}` explains a long wait"))
+}
+
+fn forbidden(name: &str) -> Error {
+    let cause = format!("permission denied: the token cannot read `{name}`");
+    Error::new(
+        Kind::Forbidden,
+        cause,
+        "ask an admin for a token that lists it: `squall tokens create USER --results ...`",
+    )
+}
+
+pub(crate) fn removed(pipeline: &str) -> Error {
+    let cause = format!("the pipeline `{pipeline}` was killed, or no longer has results");
+    Error::new(Kind::Unknown, cause, "check `squall topologies`")
+}
+
+/// Parses a position that may be empty.
+pub(crate) fn parse_position(field: &str, text: &str) -> Result<Option<Position>> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let invalid =
+        |_| Error::new(Kind::BadRequest, format!("`{field}` is not a position"), "copy it from an earlier answer");
+    text.parse().map(Some).map_err(invalid)
+}
+
+/// The pipelines that have results.
+pub(crate) struct Catalog {
+    /// A channel closes when its pipeline is removed.
+    pipelines: RwLock<BTreeMap<String, watch::Receiver<Arc<View>>>>,
+    /// Becomes `true` with the feed's first update.
+    pub is_listed: watch::Sender<bool>,
+}
+
+impl Catalog {
+    pub fn new() -> Self {
+        Self { pipelines: RwLock::default(), is_listed: watch::Sender::new(false) }
+    }
+
+    pub fn insert(&self, view: watch::Receiver<Arc<View>>) {
+        let name = view.borrow().pipeline.clone();
+        self.pipelines.write().unwrap_or_else(PoisonError::into_inner).insert(name, view);
+    }
+
+    pub fn remove(&self, pipeline: &str) {
+        self.pipelines.write().unwrap_or_else(PoisonError::into_inner).remove(pipeline);
+    }
+
+    /// Waits until the server knows the pipelines. Until then, a missing result would look like an unknown one.
+    pub async fn listed(&self) -> Result<()> {
+        if *self.is_listed.borrow() {
+            return Ok(());
+        }
+        let mut is_listed = self.is_listed.subscribe();
+        let waited = tokio::time::timeout(LOAD_WAIT, is_listed.wait_for(|is_listed| *is_listed)).await;
+        waited.map(drop).map_err(|_| Error::failed("it has not reached a master yet"))
+    }
+
+    /// Returns the pipelines that a scope reaches.
+    pub fn views(&self, scope: &Scope) -> Vec<Arc<View>> {
+        let pipelines = self.pipelines.read().unwrap_or_else(PoisonError::into_inner);
+        pipelines.iter().filter(|(name, _)| scope.reaches(name)).map(|(_, view)| Arc::clone(&view.borrow())).collect()
+    }
+
+    pub fn watch(&self, pipeline: &str, scope: &Scope) -> Result<watch::Receiver<Arc<View>>> {
+        if !scope.reaches(pipeline) {
+            return Err(forbidden(pipeline));
+        }
+
+        let pipelines = self.pipelines.read().unwrap_or_else(PoisonError::into_inner);
+        pipelines.get(pipeline).cloned().ok_or_else(|| {
+            let known = pipelines.keys().map(String::as_str).filter(|name| scope.reaches(name));
+            let next_step = suggest(pipeline, known, "apply a pipeline that has a [result.NAME] section");
+            Error::new(Kind::Unknown, format!("no pipeline `{pipeline}` has results"), next_step)
+        })
+    }
+
+    /// Returns a pipeline's latest view, which is at least as new as `after`.
+    pub async fn view(&self, pipeline: &str, scope: &Scope, after: Option<Position>) -> Result<Arc<View>> {
+        self.listed().await?;
+        let mut views = self.watch(pipeline, scope)?;
+
+        let is_settled = |view: &Arc<View>| view.snapshot.is_some() || !view.is_loading || view.problem.is_some();
+        if !is_settled(&views.borrow()) {
+            // The view explains a longer wait.
+            let _ = tokio::time::timeout(LOAD_WAIT, views.wait_for(is_settled)).await;
+        }
+        let Some(after) = after else { return Ok(Arc::clone(&views.borrow())) };
+
+        let is_decided = |view: &Arc<View>| view.position().is_some_and(|own| !is_behind(own, after));
+        let view = match tokio::time::timeout(POSITION_WAIT, views.wait_for(is_decided)).await {
+            Ok(view) => Arc::clone(&*view.map_err(|_| removed(pipeline))?),
+            Err(_) => {
+                let cause = format!("`{pipeline}` has not reached the position {after} within {POSITION_WAIT:?}");
+                return Err(Error::new(Kind::Behind, cause, "try again, or use another master"));
+            }
+        };
+
+        if view.position().is_some_and(|own| own.has_history_of(after)) {
+            return Ok(view);
+        }
+        let cause =
+            format!("the position {after} is of another pipeline, or `{pipeline}` was replaced or restored since");
+        Err(Error::new(Kind::Behind, cause, "read without `after`"))
+    }
+}
+
+/// Returns `true` if a server at the position `own` will still reach `wanted`.
+pub(crate) fn is_behind(own: Position, wanted: Position) -> bool {
+    own.has_history_of(wanted) && own.checkpoint < wanted.checkpoint
+}

@@ -1,0 +1,199 @@
+//! The sources of a server's checkpoints and permissions: a cluster's masters, or the folder of a local run.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, stream};
+use squall_component::store::{Cell, DirectoryStore, Store, StoreError, StoreFuture, Swap};
+use squall_proto::internal::result_feed_client::ResultFeedClient;
+use squall_proto::internal::{AuthenticateRequest, FedPipeline, FeedUpdate, ReportIssuesRequest, WatchFeedRequest};
+use squall_proto::{MAX_RESPONSE_BYTES, v1};
+use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::result::Scope;
+use tokio::sync::watch;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+/// The interval at which a folder's head is read.
+const POLL: Duration = Duration::from_millis(20);
+/// The time allowed for one call to a master.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Tells a server which pipelines exist, and who may read them.
+#[tonic::async_trait]
+pub trait Feed: Send + Sync + 'static {
+    /// Streams the pipelines that have results. The first update has all of them.
+    async fn watch(&self) -> Result<BoxStream<'static, Result<FeedUpdate, Status>>, Status>;
+
+    /// Returns a store from which a pipeline's files can be read.
+    ///
+    /// # Errors
+    /// Fails if the pipeline has none.
+    fn store(&self, pipeline: &str) -> Result<Arc<dyn Store>, StoreError>;
+
+    /// Returns the results that a token may read. It is empty for a client without one.
+    async fn authenticate(&self, token: &str) -> Result<Scope, Status>;
+
+    /// Replaces the server's health issues.
+    async fn report(&self, issues: Vec<v1::Concern>);
+}
+
+/// The masters of a cluster. It uses one of them until its stream fails.
+#[derive(Clone)]
+pub struct Masters(Arc<Channels>);
+
+struct Channels {
+    all: Vec<Channel>,
+    /// The number of streams that have been opened.
+    watches: AtomicUsize,
+    authorization: Option<AsciiMetadataValue>,
+}
+
+impl Masters {
+    /// Creates a feed from at least one channel. The token needs the operate role.
+    pub fn new(channels: Vec<Channel>, token: Option<&str>) -> Self {
+        assert!(!channels.is_empty(), "a cluster has a master");
+        let authorization = token.and_then(|token| format!("Bearer {token}").parse().ok());
+        Self(Arc::new(Channels { all: channels, watches: AtomicUsize::new(0), authorization }))
+    }
+
+    fn client(&self) -> ResultFeedClient<Channel> {
+        let current = self.0.watches.load(Ordering::Relaxed).saturating_sub(1) % self.0.all.len();
+        ResultFeedClient::new(self.0.all[current].clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(TIMEOUT);
+        if let Some(authorization) = &self.0.authorization {
+            request.metadata_mut().insert("authorization", authorization.clone());
+        }
+        request
+    }
+}
+
+#[tonic::async_trait]
+impl Feed for Masters {
+    async fn watch(&self) -> Result<BoxStream<'static, Result<FeedUpdate, Status>>, Status> {
+        self.0.watches.fetch_add(1, Ordering::Relaxed);
+        Ok(self.client().watch(self.request(WatchFeedRequest {})).await?.into_inner().boxed())
+    }
+
+    fn store(&self, pipeline: &str) -> Result<Arc<dyn Store>, StoreError> {
+        Ok(Arc::new(Files { masters: self.clone(), pipeline: pipeline.to_owned() }))
+    }
+
+    async fn authenticate(&self, token: &str) -> Result<Scope, Status> {
+        let request = self.request(AuthenticateRequest { token: token.to_owned() });
+        Ok(Scope::new(self.client().authenticate(request).await?.into_inner().results))
+    }
+
+    async fn report(&self, issues: Vec<v1::Concern>) {
+        // The server reports again soon.
+        let _ = self.client().report(self.request(ReportIssuesRequest { issues })).await;
+    }
+}
+
+/// The files of one pipeline on the masters.
+struct Files {
+    masters: Masters,
+    pipeline: String,
+}
+
+impl Files {
+    async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StoreError> {
+        let request = v1::ReadCheckpointFileRequest {
+            topology: self.pipeline.clone(),
+            name: name.to_owned(),
+            offset: range.start,
+            length: u32::try_from(range.end - range.start).map_err(StoreError::permanent)?,
+        };
+        let response = self.masters.client().read_file(self.masters.request(request)).await;
+        Ok(response.map_err(|status| StoreError::unavailable(status.message()))?.into_inner().data)
+    }
+}
+
+impl Store for Files {
+    fn get<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Option<Cell>> {
+        Box::pin(async { Err(StoreError::permanent("a result server gets heads from its feed")) })
+    }
+
+    fn swap<'a>(&'a self, _: &'a str, _: Option<u64>, _: Bytes) -> StoreFuture<'a, Swap> {
+        Box::pin(async { Err(StoreError::permanent("a result server only reads")) })
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(self.read(name, 0..0))
+    }
+
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(self.read(name, range))
+    }
+}
+
+/// The state folder of a local run. Anyone may read its results.
+#[derive(Clone)]
+pub struct Folder(Arc<watch::Sender<Option<LocalRun>>>);
+
+#[derive(Clone)]
+struct LocalRun {
+    pipeline: String,
+    results: Vec<String>,
+    path: PathBuf,
+}
+
+impl Default for Folder {
+    fn default() -> Self {
+        Self(Arc::new(watch::Sender::new(None)))
+    }
+}
+
+impl Folder {
+    /// Replaces the run whose results are served.
+    pub fn set(&self, pipeline: String, results: Vec<String>, path: PathBuf) {
+        self.0.send_replace(Some(LocalRun { pipeline, results, path }));
+    }
+
+    async fn describe(&self) -> Option<FedPipeline> {
+        let run = self.0.borrow().clone()?;
+        let head = async { DirectoryStore::observe(&run.path).ok()?.get(HEAD_KEY).await.ok()? }.await;
+        let head = head.map(|cell| cell.value).unwrap_or_default();
+        Some(FedPipeline { name: run.pipeline, head, results: run.results, ..FedPipeline::default() })
+    }
+}
+
+#[tonic::async_trait]
+impl Feed for Folder {
+    async fn watch(&self) -> Result<BoxStream<'static, Result<FeedUpdate, Status>>, Status> {
+        let changes = stream::unfold((self.clone(), None::<FedPipeline>), |(folder, known)| async move {
+            let mut current = folder.describe().await;
+            while current == known {
+                tokio::time::sleep(POLL).await;
+                current = folder.describe().await;
+            }
+
+            let renamed = known.map(|it| it.name).filter(|name| current.as_ref().is_none_or(|it| it.name != *name));
+            let update =
+                FeedUpdate { epoch: 0, changed: Vec::from_iter(current.clone()), removed: Vec::from_iter(renamed) };
+            Some((Ok(update), (folder, current)))
+        });
+        Ok(changes.boxed())
+    }
+
+    fn store(&self, _: &str) -> Result<Arc<dyn Store>, StoreError> {
+        let run = self.0.borrow().clone().ok_or_else(|| StoreError::unavailable("the run has not started"))?;
+        Ok(Arc::new(DirectoryStore::observe(run.path)?))
+    }
+
+    async fn authenticate(&self, _: &str) -> Result<Scope, Status> {
+        Ok(Scope::default())
+    }
+
+    async fn report(&self, _: Vec<v1::Concern>) {}
+}

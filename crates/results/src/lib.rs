@@ -1,0 +1,29 @@
+//! Serves the results of pipelines from their committed checkpoints.
+//!
+//! A [`Server`] follows the heads that a [`Feed`] reports, and downloads the runs of the bolts that store results. It
+//! answers over gRPC and PostgreSQL's protocol. Queries other than lookups run in a process of their own, which must
+//! call [`run_query`].
+//!
+//! Invariants: an answer reads one checkpoint of each pipeline; within one history, the checkpoint that is served never
+//! goes back; the server keeps nothing durable.
+
+mod catalog;
+mod error;
+mod feed;
+mod follow;
+mod grpc;
+mod json;
+mod limits;
+mod loader;
+mod postgres;
+mod read;
+mod server;
+mod shared;
+mod sql;
+mod table;
+
+pub use feed::{Feed, Folder, Masters};
+pub use grpc::{Callers, ResultService};
+pub use limits::Limits;
+pub use server::{Server, Settings};
+pub use sql::{QUERY_ARGUMENT, run_query};

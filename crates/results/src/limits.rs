@@ -1,0 +1,31 @@
+//! The limits of a server.
+
+use std::time::Duration;
+
+/// The limits that an operator can change.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The memory of the server's process, and of each query's, in bytes.
+    pub memory: u64,
+    /// The total size of the results, in bytes.
+    pub disk: u64,
+    /// The time that a query may take, including its wait for a turn.
+    pub query_time: Duration,
+    /// The most rows in the answer to a query.
+    pub query_rows: u64,
+    /// The most queries that run at once, apart from lookups.
+    pub queries: usize,
+}
+
+/// The server's memory is divided as follows. The rest is for connections, and for the program itself.
+impl Limits {
+    /// Returns the memory for the indexes of all results, and for the small runs that need no file.
+    pub(crate) fn index_memory(&self) -> u64 {
+        self.memory / 3
+    }
+
+    /// Returns the memory for the answers that clients have not received yet.
+    pub(crate) fn answer_memory(&self) -> u64 {
+        self.memory / 4
+    }
+}

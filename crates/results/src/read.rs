@@ -1,0 +1,118 @@
+//! Reads a page of rows.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+
+use squall_proto::v1;
+use squall_types::Value;
+use squall_types::result::{Layout, Scope};
+use tokio::sync::Semaphore;
+
+use crate::catalog::{Catalog, parse_position};
+use crate::error::{Error, Kind, Result, suggest};
+use crate::json::{self, Objects};
+use crate::table::{Scan, take_row};
+
+const DEFAULT_ROWS: usize = 1_000;
+const MAX_ROWS: usize = 10_000;
+const PAGE_BYTES: usize = 1 << 20;
+
+pub(crate) async fn read(
+    catalog: &Catalog,
+    scope: &Scope,
+    request: v1::ReadResultRequest,
+    turns: &Semaphore,
+) -> Result<v1::ReadResultResponse> {
+    let limit = if request.limit == 0 { DEFAULT_ROWS } else { request.limit as usize };
+    if limit > MAX_ROWS {
+        let cause = format!("a page has at most {MAX_ROWS} rows");
+        return Err(Error::new(Kind::BadRequest, cause, "lower `limit`, and pass each answer's `next_page` as `page`"));
+    }
+
+    let view = catalog.view(&request.pipeline, scope, parse_position("after", &request.after)?).await?;
+    let table = view.table(&request.result, scope)?;
+    let columns = json::describe(&table.layout.columns);
+    let key = key_of(&table.layout, &request.key)?;
+
+    let mut scan = Scan::rows(table, key);
+    scan.place = unhex(&request.page)
+        .ok_or_else(|| Error::new(Kind::BadRequest, "`page` is invalid", "copy it from `next_page` of an answer"))?;
+
+    let _turn = turns.acquire().await;
+    let (_, (rows, next_page)) = scan.aside(move |scan| page(scan, limit)).await?;
+    Ok(v1::ReadResultResponse { freshness: Some(view.freshness()), columns, rows, next_page })
+}
+
+/// Returns the rows of a page, and the start of the next page if there is one.
+fn page(scan: &mut Scan, limit: usize) -> Result<(Vec<String>, String)> {
+    let objects = Objects::new(&scan.layout().columns);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+
+    while !scan.is_done && rows.len() < limit && bytes < PAGE_BYTES {
+        scan.step(|_, mut encoded| {
+            let row = objects.text(&take_row(&mut encoded)?);
+            bytes += row.len();
+            rows.push(row);
+            Ok(rows.len() < limit && bytes < PAGE_BYTES)
+        })?;
+    }
+
+    let next_page = hex(&scan.place);
+    let mut has_more = false;
+    while !scan.is_done && !has_more {
+        scan.step(|_, _| {
+            has_more = true;
+            Ok(false)
+        })?;
+    }
+    Ok((rows, if has_more { next_page } else { String::new() }))
+}
+
+/// Returns the values of the key, or `None` if there is no filter.
+fn key_of(layout: &Layout, filters: &HashMap<String, String>) -> Result<Option<Vec<Value>>> {
+    let names = layout.names(&layout.key);
+    if let Some(name) = filters.keys().filter(|name| !names.contains(name)).min() {
+        let is_column = layout.columns.iter().any(|column| column.name == *name);
+        let next_step = match names.is_empty() {
+            false if !is_column => suggest(name, names.iter().map(String::as_str), ""),
+            false => format!("filter by {}, or use a SQL query", names.join(" and ")),
+            true => "the result has no key, so use a SQL query".to_owned(),
+        };
+        return Err(Error::new(Kind::BadRequest, format!("`{name}` is not a column of the result's key"), next_step));
+    }
+    if filters.is_empty() {
+        return Ok(None);
+    }
+
+    let mut key = Vec::new();
+    for column in layout.key.iter().map(|position| &layout.columns[*position]) {
+        let Some(text) = filters.get(&column.name) else {
+            let next_step = format!("filter by {}, or use a SQL query", names.join(" and "));
+            return Err(Error::new(
+                Kind::BadRequest,
+                format!("the key needs a value for `{}`", column.name),
+                next_step,
+            ));
+        };
+        key.push(json::parse_key(text, column.data_type).map_err(|cause| {
+            let next_step = format!("give a value of the type {}", column.data_type);
+            Error::new(Kind::BadRequest, format!("the value of `{}` is invalid: {cause}", column.name), next_step)
+        })?);
+    }
+    Ok(Some(key))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for byte in bytes {
+        write!(text, "{byte:02x}").expect("writing to a string cannot fail");
+    }
+    text
+}
+
+pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
+    let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    pairs.iter().map(|[high, low]| Some((digit(*high)? * 16 + digit(*low)?) as u8)).collect()
+}

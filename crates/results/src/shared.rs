@@ -1,0 +1,100 @@
+//! The state that all connections of a server share.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use squall_daemon::Sha256;
+use squall_proto::Failure;
+use squall_types::lock;
+use squall_types::result::Scope;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::catalog::Catalog;
+use crate::error::{Error, Kind, Result};
+use crate::feed::Feed;
+use crate::limits::Limits;
+
+/// A token is checked again after this time, so that a revocation ends its connections.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// While no master answers, a token stays valid for this long after its last check.
+const TRUST_FOR: Duration = Duration::from_secs(600);
+const MAX_TOKENS: usize = 4_096;
+/// The most queries that wait for a turn.
+const MAX_WAITING: usize = 64;
+
+struct Checked {
+    scope: Scope,
+    confirmed: Instant,
+    asked: Instant,
+}
+
+pub(crate) struct Shared {
+    pub catalog: Arc<Catalog>,
+    pub limits: Limits,
+    /// The binary that runs queries.
+    pub program: PathBuf,
+    /// The folder for the temporary files of queries.
+    pub folder: PathBuf,
+    /// Has a permit for each query that may run.
+    pub turns: Semaphore,
+    /// Has a permit for each query that may run or wait.
+    pub queue: Semaphore,
+    /// Has a permit for each KiB of answers.
+    pub answers: Arc<Semaphore>,
+    feed: Arc<dyn Feed>,
+    /// By the hash of the token.
+    tokens: Mutex<HashMap<[u8; 32], Checked>>,
+}
+
+impl Shared {
+    pub fn new(feed: Arc<dyn Feed>, limits: Limits, program: PathBuf, folder: PathBuf) -> Self {
+        Self {
+            catalog: Arc::new(Catalog::new()),
+            turns: Semaphore::new(limits.queries),
+            queue: Semaphore::new(limits.queries + MAX_WAITING),
+            answers: Arc::new(Semaphore::new((limits.answer_memory() >> 10) as usize)),
+            limits,
+            program,
+            folder,
+            feed,
+            tokens: Mutex::default(),
+        }
+    }
+
+    /// Returns the results that a token may read. It is empty for a client without one.
+    pub async fn authenticate(&self, token: &str) -> Result<Scope> {
+        let hash = Sha256::of(token.as_bytes());
+        if let Some(known) = lock(&self.tokens).get(&hash).filter(|it| it.asked.elapsed() < CHECK_EVERY) {
+            return Ok(known.scope.clone());
+        }
+
+        let answer = self.feed.authenticate(token).await;
+        let now = Instant::now();
+        let mut tokens = lock(&self.tokens);
+        let status = match answer {
+            Ok(scope) => {
+                if tokens.len() >= MAX_TOKENS {
+                    tokens.clear();
+                }
+                tokens.insert(hash, Checked { scope: scope.clone(), confirmed: now, asked: now });
+                return Ok(scope);
+            }
+            Err(status) => status,
+        };
+
+        let is_refused = matches!(status.code(), tonic::Code::Unauthenticated | tonic::Code::PermissionDenied);
+        if let Some(known) = tokens.get_mut(&hash).filter(|it| !is_refused && it.confirmed.elapsed() < TRUST_FOR) {
+            known.asked = now;
+            return Ok(known.scope.clone());
+        }
+
+        tokens.remove(&hash);
+        Err(match Failure::from_status(&status) {
+            Some(failure) if is_refused => Error::new(Kind::Unauthenticated, failure.cause, failure.next_step),
+            _ => Error::failed(format!("no master has checked the token: {}", status.message())),
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! The messages between a server and the process of a query. Both run the same binary.
+//!
+//! Each is its length as a little-endian `u32`, and then postcard. The server sends a [`Job`], and answers each
+//! [`Report::Pull`] with encoded rows, of which there are none at the end of the table.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use squall_types::Column;
+
+use crate::error::Error;
+
+/// The argument with which a server starts the process of a query.
+pub const QUERY_ARGUMENT: &str = "--query-results";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Job {
+    pub sql: String,
+    pub tables: Vec<(String, Vec<Column>)>,
+    /// Whether the process ends after [`Report::Planned`].
+    pub only_plans: bool,
+    pub memory: u64,
+    pub seconds: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Report {
+    Planned(Vec<Column>),
+    /// Asks for more rows of the table at this position.
+    Pull(usize),
+    /// The number of some rows of the answer, and their encoding.
+    Rows(u64, Vec<u8>),
+    Done,
+    Failed(Error),
+}
+
+pub(super) fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut frame = postcard::to_io(message, vec![0; 4]).map_err(io::Error::other)?;
+    let length = u32::try_from(frame.len() - 4).map_err(io::Error::other)?;
+    frame[..4].copy_from_slice(&length.to_le_bytes());
+    Ok(frame)
+}
+
+/// Frames a page of rows, which needs no further encoding.
+pub(super) fn encode_page(page: &[u8]) -> io::Result<Vec<u8>> {
+    Ok([&u32::try_from(page.len()).map_err(io::Error::other)?.to_le_bytes(), page].concat())
+}
+
+pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> io::Result<T> {
+    postcard::from_bytes(body).map_err(io::Error::other)
+}

@@ -1,0 +1,301 @@
+//! Runs the statements of one client.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use squall_sql::sqlparser::tokenizer::Token;
+use squall_types::result::{Position, Scope};
+use squall_types::{Column, DataType, Value};
+use tokio::sync::SemaphorePermit;
+use tokio::time::Instant;
+
+use super::answer::Answer;
+use super::command::{Command, Isolation};
+use super::context::{Context, Transaction};
+use super::engine;
+use super::lookup::{Bound, Lookup, Operand};
+use super::names::Source;
+use super::parameter::Parameter;
+use super::rewrite::{Rewritten, guess_type};
+use super::statement::{Form, Statement};
+use super::tokens::Tokens;
+use crate::error::{Error, Kind, Result};
+use crate::shared::Shared;
+use crate::table::{Scan, Table, take_row};
+
+/// A lookup reads up to this many rows on the thread of its connection, and without a turn.
+const QUICK_ROWS: u64 = 256;
+
+/// The effect of a statement.
+pub(crate) enum Outcome {
+    Empty,
+    /// A command has finished, and has this tag.
+    Done(&'static str),
+    Rows(Answer),
+}
+
+pub(crate) struct Session(Context);
+
+impl Session {
+    pub fn new(shared: Arc<Shared>, scope: Scope, user: &str, database: &str) -> Self {
+        Self(Context {
+            shared,
+            scope,
+            user: user.to_owned(),
+            database: database.to_owned(),
+            settings: BTreeMap::new(),
+            transaction: None,
+            isolation: Isolation::default(),
+            views: BTreeMap::new(),
+            after: None,
+            now: None,
+        })
+    }
+
+    /// Makes the next query wait for a position of one of its pipelines.
+    pub fn wait_for(&mut self, position: Option<Position>) {
+        self.0.after = position;
+    }
+
+    pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
+        self.0.set(name, Some(&[value.to_owned()]))
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.0.transaction.is_some()
+    }
+
+    /// Returns the time at which [`expire`](Self::expire) must be called.
+    pub fn expires_at(&self) -> Option<Instant> {
+        Some(self.0.transaction.as_ref()?.pinned_at? + self.0.shared.limits.query_time)
+    }
+
+    /// Releases the checkpoints of a transaction that has kept them for too long.
+    pub fn expire(&mut self) {
+        let is_due = self.expires_at().is_some_and(|at| at <= Instant::now());
+        if let Some(transaction) = self.0.transaction.as_mut().filter(|_| is_due) {
+            transaction.pinned_at = None;
+            transaction.has_expired = transaction.isolation == Isolation::RepeatableRead;
+            self.0.views.clear();
+        }
+    }
+
+    /// Ends a statement, also one that was cancelled. Only a transaction keeps its checkpoints.
+    pub fn settle(&mut self) {
+        self.0.now = None;
+        match &mut self.0.transaction {
+            Some(transaction) if transaction.isolation != Isolation::ReadCommitted => {
+                if !self.0.views.is_empty() {
+                    transaction.pinned_at.get_or_insert_with(Instant::now);
+                }
+            }
+            _ => self.0.views.clear(),
+        }
+    }
+
+    /// Runs a statement that must be a query.
+    pub async fn query(&mut self, statement: &Statement, parameters: &[Parameter]) -> Result<Answer> {
+        let no_query = || Error::new(Kind::Unsupported, "the statement is not a query", "use SELECT");
+        let Outcome::Rows(mut answer) = self.run(statement, parameters).await? else { return Err(no_query()) };
+
+        if let Some(after) = self.0.after {
+            let cause =
+                format!("the position {after} is not of the current history of a pipeline that the query reads");
+            return Err(Error::new(Kind::Behind, cause, "run the query without `after`"));
+        }
+        answer.views = self.0.views.values().cloned().collect();
+        Ok(answer)
+    }
+
+    /// Runs a statement. The caller must then [settle](Self::settle) the session.
+    pub async fn run(&mut self, statement: &Statement, parameters: &[Parameter]) -> Result<Outcome> {
+        self.expire();
+        let shared = Arc::clone(&self.0.shared);
+
+        let answer = match &statement.form {
+            Form::Empty => return Ok(Outcome::Empty),
+            Form::Command(command) => return self.command(command),
+            Form::System(query) => {
+                shared.catalog.listed().await?;
+                let (columns, rows) = query.answer(&self.0);
+                Answer::of_rows(&shared, columns, &rows)
+            }
+            Form::Query(lookup) => in_time(&shared, self.select(statement, lookup.as_deref(), parameters)).await,
+        };
+        answer.map(Outcome::Rows)
+    }
+
+    async fn select(
+        &mut self,
+        statement: &Statement,
+        lookup: Option<&Lookup>,
+        parameters: &[Parameter],
+    ) -> Result<Answer> {
+        let shared = Arc::clone(&self.0.shared);
+        if let Some((lookup, table)) = self.table_of(lookup).await?
+            && let Some((columns, bound)) = lookup.bind(&table.layout, parameters)
+        {
+            return look_up(&shared, table, bound, Answer::new(&shared, columns)).await;
+        }
+        if let Some((columns, row)) = self.constants(&statement.tokens).await? {
+            return Answer::of_rows(&shared, columns, &[row]);
+        }
+
+        let query = Rewritten::new(&mut self.0, statement, parameters).await?;
+        let _turn = turn(&shared).await?;
+        Box::pin(engine::run(&shared, &query, false)).await
+    }
+
+    async fn table_of<'a>(&mut self, lookup: Option<&'a Lookup>) -> Result<Option<(&'a Lookup, Arc<Table>)>> {
+        let Some(lookup) = lookup else { return Ok(None) };
+        match self.0.source(&lookup.table).await.map_err(|error| error.at(lookup.offset))? {
+            Source::Result(table) => Ok(Some((lookup, table))),
+            Source::Information(_) => Ok(None),
+        }
+    }
+
+    /// Evaluates a select list of integers, strings and the session's functions, with which pools test a connection.
+    async fn constants(&mut self, tokens: &Tokens) -> Result<Option<(Vec<Column>, Vec<Value>)>> {
+        let mut list = (Vec::new(), Vec::new());
+        let mut at = 0;
+
+        while if at == 0 { tokens.is(0, &["select"]) } else { *tokens.get(at) == Token::Comma } {
+            at += if tokens.is(at + 1, &["pg_catalog"]) { 3 } else { 1 };
+            let (mut column, value, next) = if let Some(call) = self.0.call(tokens, at).await? {
+                (call.column, call.value, call.next)
+            } else if let Some((Operand::Constant(constant), next)) = Operand::parse(tokens, at) {
+                let data_type = constant.data_type.unwrap_or(DataType::Text);
+                let Some(value) = constant.key(data_type).filter(|_| !data_type.is_decimal()) else { return Ok(None) };
+                (Column::new("?column?", data_type), value, next)
+            } else {
+                return Ok(None);
+            };
+
+            at = next;
+            if let Some(alias) = tokens.name(at + 1).filter(|_| tokens.is(at, &["as"])) {
+                column.name = alias.text;
+                at += 2;
+            }
+            list.0.push(column);
+            list.1.push(value);
+        }
+        Ok((at == tokens.len()).then_some(list))
+    }
+
+    /// Completes the types of a statement's parameters, and returns its columns if it has rows.
+    pub async fn describe(
+        &mut self,
+        statement: &Statement,
+        types: &mut [Option<DataType>],
+    ) -> Result<Option<Vec<Column>>> {
+        let lookup = match &statement.form {
+            Form::Query(lookup) => lookup.as_deref(),
+            Form::System(query) => return Ok(Some(query.answer(&self.0).0)),
+            Form::Command(Command::Show(name)) => return Ok(Some(vec![Column::new(name, DataType::Text)])),
+            Form::Empty | Form::Command(_) => return Ok(None),
+        };
+
+        let examples = |types: &[Option<DataType>]| Vec::from_iter(types.iter().copied().map(Parameter::example));
+        let untyped = Rewritten::new(&mut self.0, statement, &examples(types)).await?;
+        for (index, data_type) in types.iter_mut().enumerate() {
+            *data_type = data_type.or_else(|| guess_type(&statement.tokens, index, &untyped.inputs));
+        }
+
+        if let Some((lookup, table)) = self.table_of(lookup).await?
+            && let Some((columns, _)) = lookup.project(&table.layout)
+        {
+            return Ok(Some(columns));
+        }
+        if let Some((columns, _)) = self.constants(&statement.tokens).await? {
+            return Ok(Some(columns));
+        }
+
+        let shared = Arc::clone(&self.0.shared);
+        let query = Rewritten::new(&mut self.0, statement, &examples(types)).await?;
+        let plan = async {
+            let _turn = turn(&shared).await?;
+            Box::pin(engine::run(&shared, &query, true)).await
+        };
+        Ok(Some(in_time(&shared, plan).await?.columns))
+    }
+
+    fn command(&mut self, command: &Command) -> Result<Outcome> {
+        let context = &mut self.0;
+        let mut tag = "SET";
+
+        match command {
+            Command::Begin(isolation) => {
+                let isolation = isolation.unwrap_or(context.isolation);
+                context.transaction.get_or_insert(Transaction { isolation, pinned_at: None, has_expired: false });
+                tag = "BEGIN";
+            }
+            Command::End(end) => {
+                context.transaction = None;
+                tag = end;
+            }
+            Command::Isolate { isolation: Some(isolation), is_default } => match &mut context.transaction {
+                Some(transaction) if !is_default => transaction.isolation = *isolation,
+                _ if *is_default => context.isolation = *isolation,
+                _ => {}
+            },
+            Command::Isolate { .. } => {}
+            Command::Set(name, values) => context.set(name, values.as_deref())?,
+            Command::ResetAll | Command::DiscardAll => {
+                context.settings.clear();
+                context.isolation = Isolation::default();
+                tag = if *command == Command::ResetAll { "RESET" } else { "DISCARD ALL" };
+            }
+            Command::Show(name) => {
+                let row = vec![context.setting(name)?.as_str().into()];
+                return Answer::of_rows(&context.shared, vec![Column::new(name, DataType::Text)], &[row])
+                    .map(Outcome::Rows);
+            }
+            Command::Deallocate(None) => tag = "DEALLOCATE ALL",
+            Command::Deallocate(Some(_)) => tag = "DEALLOCATE",
+            Command::Ignored(own) => tag = own,
+        }
+        Ok(Outcome::Done(tag))
+    }
+}
+
+async fn in_time(shared: &Shared, query: impl Future<Output = Result<Answer>>) -> Result<Answer> {
+    let limit = shared.limits.query_time;
+    tokio::time::timeout(limit, query).await.unwrap_or_else(|_| {
+        let next_step = "add a condition on the key, compute it in the pipeline, or raise `results.query_time`";
+        Err(Error::new(Kind::TimedOut, format!("the query has taken longer than {limit:?}"), next_step))
+    })
+}
+
+/// Waits until a query may run.
+async fn turn(shared: &Shared) -> Result<[SemaphorePermit<'_>; 2]> {
+    let busy = || Error::new(Kind::Busy, "too many queries are waiting", "try again, or raise `results.queries`");
+    let place = shared.queue.try_acquire().map_err(|_| busy())?;
+    Ok([place, shared.turns.acquire().await.map_err(|_| busy())?])
+}
+
+/// Adds the rows of one step of a scan to an answer, until that has `limit` rows.
+fn fill(scan: &mut Scan, positions: &[usize], limit: u64, answer: &mut Answer) -> Result<()> {
+    scan.step(|_, mut encoded| {
+        let row = take_row(&mut encoded)?;
+        answer.push(&Vec::from_iter(positions.iter().map(|position| row[*position].clone())))?;
+        Ok(answer.rows < limit)
+    })
+}
+
+async fn look_up(shared: &Shared, table: Arc<Table>, bound: Bound, mut answer: Answer) -> Result<Answer> {
+    let Bound { positions, key, limit } = bound;
+    let mut scan = Scan::rows(table, key);
+    if limit > 0 {
+        fill(&mut scan, &positions, limit.min(QUICK_ROWS), &mut answer)?;
+    }
+
+    let mut permits = None;
+    while !scan.is_done && answer.rows < limit {
+        if permits.is_none() {
+            permits = Some(turn(shared).await?);
+        }
+        let positions = positions.clone();
+        (scan, answer) = scan.aside(move |scan| fill(scan, &positions, limit, &mut answer).map(|()| answer)).await?;
+    }
+    Ok(answer)
+}

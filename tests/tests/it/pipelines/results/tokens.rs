@@ -1,0 +1,47 @@
+//! A token for results reads those results and nothing else.
+
+use squall_test_servers::wait_for;
+use squall_tests::whole::Whole;
+
+use super::{CUSTOMERS, SHOP, curl, json, masters};
+use crate::pipelines::site::Site;
+
+#[tokio::test]
+async fn a_token_reads_only_its_results() {
+    let site = Site::new(Whole::guarded());
+    site.postgres.psql(CUSTOMERS);
+    site.submit("shop", SHOP, &[]);
+
+    let created = site.cluster.json(&["tokens", "create", "app", "--results", "shop.counts"]).unwrap();
+    let token = created["secret"].as_str().unwrap();
+    let master = masters(&site)[0];
+    let psql = |password: &str, sql: &str| {
+        site.postgres.try_psql_at(&format!("postgresql://app:{password}@{}/squall", master.postgres), sql)
+    };
+    let get = |path: &str| json(curl(master, path).args(["-H", &format!("authorization: Bearer {token}")]));
+
+    wait_for("the counts", || match psql(token, "SELECT sum(n) FROM shop.counts") {
+        Ok(sum) if sum == "3000" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_eq!(get("/shop/counts?vip=true")["rows"][0]["n"], 1000);
+
+    assert!(psql("wrong", "SELECT 1").unwrap_err().contains("FATAL"));
+    assert!(json(&mut curl(master, "/shop/counts"))["rows"].is_null());
+
+    assert_eq!(psql(token, "SELECT table_name FROM information_schema.tables").unwrap(), "counts");
+    assert_eq!(get("")["results"].as_array().unwrap().len(), 1);
+    for sql in ["SELECT * FROM shop.customers WHERE id = 1", "SELECT (SELECT max(id) FROM shop.customers)"] {
+        assert!(psql(token, sql).unwrap_err().contains("SQ7200"), "{sql}");
+    }
+    for path in ["/shop/customers", "/shop/counts,customers/changes"] {
+        assert_eq!(get(path)["code"], "SQ7200", "{path}");
+    }
+
+    let mut status = std::process::Command::new(squall_tests::binary::squall());
+    let refused = status.args(["--connect", &master.address, "--token", token, "status"]).output().unwrap();
+    assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
+
+    site.cluster.json(&["tokens", "revoke", created["id"].as_str().unwrap()]).unwrap();
+    wait_for("the revocation", || psql(token, "SELECT 1").map_or(Ok(()), Err));
+}
