@@ -152,12 +152,11 @@ impl Part {
 }
 
 /// Returns an LZ4 block in two pieces. Large data is compressed only if a sample of it shrinks by a third, because compressing random
-/// keys costs much CPU time and saves little space. For a local store, which writes faster, the sample must shrink by
-/// two thirds.
+/// keys costs much CPU time and saves little space. For a local store it is never compressed, because writing it costs
+/// less.
 fn compress(data: &Bytes, is_local: bool) -> (Vec<u8>, Bytes) {
-    let thirds = if is_local { 1 } else { 2 };
-    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
-    if data.len() < MIN_SAMPLED_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
+    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * 2 / 3;
+    if data.len() < MIN_SAMPLED_BYTES || (!is_local && shrinks(&data[data.len() / 2..][..SAMPLE_BYTES])) {
         return (lz4_flex::block::compress(data), Bytes::new());
     }
     (literals_header(data.len()), data.clone())
@@ -196,7 +195,9 @@ mod tests {
             assert!(decode(&block[..block.len() - 1]).is_err());
         }
 
-        let (block, rest) = compress(&vec![7; PART_BYTES].into(), true);
+        let repeated = Bytes::from(vec![7; PART_BYTES]);
+        let (block, rest) = compress(&repeated, false);
         assert!(block.len() < PART_BYTES / 100 && rest.is_empty());
+        assert!(compress(&repeated, true).1 == repeated);
     }
 }
