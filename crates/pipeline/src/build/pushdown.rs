@@ -1,14 +1,21 @@
 //! Decides which fields and records a source need not decode.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use squall::DataType;
-use squall_formats::Pushdown;
+use squall::{DataType, Value};
+use squall_formats::{Filter, Pushdown};
 use squall_sql::Expr;
 
 use crate::document::{Item, Node};
 use crate::keys::ErrorPolicy;
 use crate::model::{Component, Kind, Pipeline};
+
+/// Once this many consecutive rows have passed a filter, the next `PAUSED_ROWS` are not tested. That happens rarely
+/// unless about nine rows in ten pass.
+const PAUSE_AFTER: u32 = 32;
+const PAUSED_ROWS: u32 = 1_024;
 
 /// Returns the work that `source` may skip without changing any output.
 pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
@@ -46,9 +53,32 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     let can_run = |filters: &Vec<Expr>| !filters.is_empty() && filters.iter().flat_map(Expr::columns).all(is_decoded);
     if let Some(filters) = filters.filter(|filters| keeps_time && can_run(filters)) {
         let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().chain(validated).collect();
-        pushdown.filter = Some((columns.into_iter().collect(), squall_operators::prefilter(filters)));
+        let mut filter = squall_operators::prefilter(filters);
+        // A row that passes can be late or lack its time, so with event time the filter must give one answer.
+        if pipeline.event_time_of(source).is_none() {
+            filter = pausing(filter);
+        }
+        pushdown.filter = Some((columns.into_iter().collect(), filter));
     }
     pushdown
+}
+
+/// Makes a filter pause while it drops almost nothing, because the queries test each row that passes again.
+fn pausing(filter: Filter) -> Filter {
+    thread_local! {
+        /// The address of the filter that this thread has run last, and its number of consecutive rows that have passed.
+        static STREAK: Cell<(usize, u32)> = const { Cell::new((0, 0)) };
+    }
+
+    Arc::new(move |row: &[Value]| {
+        let own = Arc::as_ptr(&filter).addr();
+        let (last, streak) = STREAK.get();
+        let streak = if last == own && streak < PAUSE_AFTER + PAUSED_ROWS { streak } else { 0 };
+
+        let passes = streak >= PAUSE_AFTER || filter(row);
+        STREAK.set((own, if passes { streak + 1 } else { 0 }));
+        passes
+    })
 }
 
 #[cfg(test)]
@@ -71,6 +101,16 @@ mod tests {
     #[test]
     fn unused_text_is_skipped_and_typed_fields_are_still_validated() {
         assert_eq!(planned(""), (Some(vec![0, 1, 3, 4]), Some(vec![1, 3, 4])));
+    }
+
+    #[test]
+    fn a_filter_pauses_only_while_almost_all_rows_pass() {
+        let filter = pausing(Arc::new(|row| row[0] == Value::Bool(true)));
+        let passed = |passes: fn(u32) -> bool| (0..10_000).filter(|at| filter(&[passes(*at).into()])).count();
+
+        assert_eq!(passed(|at| at % 4 > 0), 7_500);
+        assert!(passed(|at| at % 50 > 0) > 9_980);
+        assert!(passed(|_| false) <= PAUSED_ROWS as usize);
     }
 
     #[test]
