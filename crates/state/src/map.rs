@@ -76,10 +76,23 @@ impl<V: StateValue> MapState<V> {
     /// Inserts an entry that does not exist, which saves a read. If it does exist, it is replaced, but the statistics
     /// count it twice until the next merge of all runs.
     pub fn insert_new(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
+        self.replace(out, key, sort, false, Some(value))
+    }
+
+    /// Sets or removes an entry of which the caller knows whether it `exists`, which saves a read.
+    #[doc(hidden)]
+    pub fn replace(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], exists: bool, value: Option<&V>) -> Result {
         let store = self.select(out, key, sort)?;
-        self.encode(store, value)?;
-        store.gaps.fill(&store.key);
-        store.tree.put(&store.key, Some(&store.value), 1)
+
+        match value {
+            Some(value) => {
+                self.encode(store, value)?;
+                store.gaps.fill(&store.key);
+                store.tree.put(&store.key, Some(&store.value), i64::from(!exists))
+            }
+            None if exists => store.tree.put(&store.key, None, -1),
+            None => Ok(()),
+        }
     }
 
     /// Writes a value to the store's buffer.

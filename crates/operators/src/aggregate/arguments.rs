@@ -68,7 +68,7 @@ impl Arguments {
         let sort = slot.position(aggregate, value);
         let is_new = self.0.get(out, key, &sort)?.is_none();
         if is_new {
-            self.0.insert(out, key, &sort, &1)?;
+            self.0.insert_new(out, key, &sort, &1)?;
         }
 
         Ok(is_new)
@@ -84,11 +84,13 @@ impl Arguments {
     ) -> Result<i64> {
         let sort = slot.position(aggregate, value);
         let before = self.0.get(out, key, &sort)?.unwrap_or(0);
-        match before + copies {
-            0 => _ = self.0.remove(out, key, &sort)?,
-            after => self.0.insert(out, key, &sort, &after)?,
-        }
+        self.replace(key, &sort, before, before + copies, out)?;
         Ok(before)
+    }
+
+    /// Changes the copies in an entry. One without copies is not stored.
+    pub fn replace(self, key: &[Value], sort: &SortKey, before: i64, after: i64, out: &mut Collector<'_>) -> Result {
+        Ok(self.0.replace(out, key, sort, before != 0, (after != 0).then_some(&after))?)
     }
 
     /// Visits the arguments of a call with their copies. For `min` and `max`, it visits only the one that is the result.

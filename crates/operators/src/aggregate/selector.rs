@@ -5,7 +5,7 @@
 
 use std::ops::Bound::{self, Excluded, Included};
 
-use squall::{Collector, MapState, Result, SortKey, Value};
+use squall::{Collector, Result, SortKey, Value};
 use squall_sql::physical::Aggregate;
 
 use super::arguments::Arguments;
@@ -25,7 +25,7 @@ enum Order {
 
 /// One call's selection, with the table that has its arguments.
 pub(super) struct Selector<'a> {
-    table: MapState<i64>,
+    table: Arguments,
     key: &'a [Value],
     aggregate: &'a Aggregate,
     selection: &'a mut Selection,
@@ -33,7 +33,7 @@ pub(super) struct Selector<'a> {
 
 impl<'a> Selector<'a> {
     pub fn new(arguments: Arguments, key: &'a [Value], aggregate: &'a Aggregate, selection: &'a mut Selection) -> Self {
-        Self { table: arguments.0, key, aggregate, selection }
+        Self { table: arguments, key, aggregate, selection }
     }
 
     /// Stores the pending changes, and selects the new result.
@@ -89,7 +89,7 @@ impl<'a> Selector<'a> {
         out: &mut Collector<'_>,
     ) -> Result<Vec<(Value, i64)>> {
         let end = Excluded(SortKey::new().int(self.prefix(order) + 1));
-        let entries = self.table.scan(out, self.key, (start, end), limit.min(PAGE) as usize)?;
+        let entries = self.table.0.scan(out, self.key, (start, end), limit.min(PAGE) as usize)?;
 
         let decode = |(sort, copies): (SortKey, i64)| {
             let mut reader = sort.reader();
@@ -104,18 +104,12 @@ impl<'a> Selector<'a> {
     }
 
     fn write(&self, sort: &SortKey, before: i64, after: i64, out: &mut Collector<'_>) -> Result {
-        match (before, after) {
-            (0, 0) => {}
-            (0, _) => self.table.insert_new(out, self.key, sort, &after)?,
-            (_, 0) => _ = self.table.remove(out, self.key, sort)?,
-            _ => self.table.insert(out, self.key, sort, &after)?,
-        }
-        Ok(())
+        self.table.replace(self.key, sort, before, after, out)
     }
 
     fn add(&mut self, argument: Value, copies: i64, out: &mut Collector<'_>) -> Result {
         let sort = self.sort_key(Order::Forward, &argument, 0);
-        let before = self.table.get(out, self.key, &sort)?.unwrap_or(0);
+        let before = self.table.0.get(out, self.key, &sort)?.unwrap_or(0);
         let after = before + copies;
         self.write(&sort, before, after, out)?;
         self.selection.count += copies;

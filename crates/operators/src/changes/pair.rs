@@ -178,7 +178,7 @@ impl PairBolt {
         if self.stands_alone(!is_left) {
             let was_matched = entry.matches > 0;
             let is_matched = entry.matches + weight > 0;
-            other.insert(out, key, sort, &Entry { matches: entry.matches + weight, ..entry })?;
+            other.replace(out, key, sort, true, Some(&Entry { matches: entry.matches + weight, ..entry }))?;
 
             if was_matched != is_matched && self.end.is_none() {
                 let partner = self.joined[partner].to_vec();
@@ -186,7 +186,7 @@ impl PairBolt {
                 self.emit_alone((!is_left, &partner), is_matched, copies, out);
             }
         } else if self.has_ttl {
-            other.insert(out, key, sort, &entry)?;
+            other.replace(out, key, sort, true, Some(&entry))?;
         }
         Ok(copies)
     }
@@ -224,12 +224,7 @@ impl PairBolt {
         if stored.is_none() {
             self.index(key, is_left, &sort, row);
         }
-        match stored {
-            _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
-            Some(_) => own.insert(out, key, &sort, &entry)?,
-            None => own.insert_new(out, key, &sort, &entry)?,
-        }
-        Ok(())
+        Ok(own.replace(out, key, &sort, stored.is_some(), (entry.copies != 0).then_some(&entry))?)
     }
 
     /// Adds a new row to the indexes of its key.

@@ -109,10 +109,9 @@ impl Partitions {
     /// Adds to the copies of each row.
     pub fn add(self, key: &[Value], changes: &Entries, out: &mut Collector<'_>) -> Result {
         for (sort, change) in changes.iter().filter(|(_, change)| change.copies != 0) {
-            match self.0.get(out, key, sort)?.unwrap_or(0) + change.copies {
-                0 => _ = self.0.remove(out, key, sort)?,
-                copies => self.0.insert(out, key, sort, &copies)?,
-            }
+            let stored = self.0.get(out, key, sort)?;
+            let copies = stored.unwrap_or(0) + change.copies;
+            self.0.replace(out, key, sort, stored.is_some(), (copies != 0).then_some(&copies))?;
         }
         Ok(())
     }

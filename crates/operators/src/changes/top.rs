@@ -80,8 +80,8 @@ impl Top {
             let (sort, was_stored, has_new) = (equal[0].0, equal[0].1.is_none(), equal[equal.len() - 1].1.is_some());
             match (position < last, was_stored) {
                 (true, false) => table.insert_new(out, key, sort, &(equal.len() as i64))?,
-                (true, true) if has_new => table.insert(out, key, sort, &(equal.len() as i64))?,
-                (false, true) => _ = table.remove(out, key, sort)?,
+                (true, true) if has_new => table.replace(out, key, sort, true, Some(&(equal.len() as i64)))?,
+                (false, true) => table.replace(out, key, sort, true, None)?,
                 _ => {}
             }
             position += equal.len();

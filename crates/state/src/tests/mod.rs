@@ -139,6 +139,12 @@ impl Task {
                 self.maps.insert_new(out, key, &sort, &text).unwrap();
                 model.maps.insert((number, at), text);
             }
+            6 => {
+                let value = (random.below(3) > 0).then_some(text);
+                let exists = model.maps.remove(&(number, at)).is_some();
+                self.maps.replace(out, key, &sort, exists, value.as_ref()).unwrap();
+                model.maps.extend(value.map(|value| ((number, at), value)));
+            }
             5..8 => {
                 self.maps.insert(out, key, &sort, &text).unwrap();
                 model.maps.insert((number, at), text);
