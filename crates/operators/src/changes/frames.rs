@@ -5,6 +5,7 @@ use squall::{Collector, Value};
 use squall_sql::physical::{Accumulator, Edge, Frame, Limit, OverCall, OverWindow, Ranking, Relative};
 
 use super::Output;
+use super::collected::{Collected, collects};
 use super::edges::frame;
 use super::moving::{Arguments, Moving, Rounding};
 use crate::transform::Checked;
@@ -22,12 +23,23 @@ pub(super) struct Past {
 impl Past {
     /// Records that the oldest stored row is forgotten.
     pub fn forget(&mut self, over: &OverWindow, row: &[Value]) {
+        self.add(over, row, |_| true);
+    }
+
+    /// Like [`forget`](Self::forget), except for the calls whose state is [`Collected`].
+    pub fn skip(&mut self, over: &OverWindow, row: &[Value]) {
+        self.add(over, row, |call| !collects(call));
+    }
+
+    fn add(&mut self, over: &OverWindow, row: &[Value], includes: impl Fn(&OverCall<usize>) -> bool) {
         if over.calls.iter().any(|call| matches!(call, OverCall::First(..))) {
             self.first.get_or_insert_with(|| row.to_vec());
         }
         self.running.resize(over.calls.len(), None);
         for (call, running) in over.calls.iter().zip(&mut self.running) {
-            if let OverCall::Aggregate(aggregate, Frame { start: Edge::Unbounded, .. }, argument) = call {
+            if let OverCall::Aggregate(aggregate, Frame { start: Edge::Unbounded, .. }, argument) = call
+                && includes(call)
+            {
                 let running = running.get_or_insert_with(|| aggregate.start());
                 running.update(&row[*argument]);
                 aggregate.discard_excess(running);
@@ -56,6 +68,11 @@ impl Ranks {
         if !is_peer {
             (self.rank, self.dense) = (self.row, self.dense + 1);
         }
+    }
+
+    /// Returns the number of rows that have been counted.
+    pub fn rows(self) -> usize {
+        self.row as usize
     }
 
     fn get(self, ranking: Ranking) -> i64 {
@@ -104,6 +121,33 @@ impl Pass {
         };
 
         Self { past, rounding, aggregates: over.calls.iter().map(|_| None).collect() }
+    }
+
+    /// Evaluates all of a pass. `collected` has the rows before the first, and is the same again afterwards.
+    pub fn evaluate_after(
+        mut self,
+        collected: &mut Collected,
+        over: &OverWindow,
+        rows: &[&[Value]],
+        first: usize,
+    ) -> Vec<(usize, Checked<Vec<Value>>)> {
+        let mut lent = Vec::new();
+        for (index, state) in collected.0.iter_mut().enumerate() {
+            if let OverCall::Aggregate(aggregate, _, column) = over.calls[index]
+                && let Some(state) = state.take()
+            {
+                self.aggregates[index] = Some(Moving::resume(aggregate, self.rounding, state));
+                lent.push((index, column));
+            }
+        }
+
+        let results = self.evaluate(over, rows, first);
+
+        for (index, column) in lent {
+            let arguments = Arguments { rows, column, past: None };
+            collected.0[index] = self.aggregates[index].take().and_then(|moving| moving.rewind(&arguments));
+        }
+        results
     }
 
     /// Returns the ranks of the last row that has been evaluated.

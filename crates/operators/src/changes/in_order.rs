@@ -20,7 +20,7 @@ use crate::transform::timestamp;
 /// A partition stays in memory if reading it again would take more rows and arguments than this.
 const MAX_REREAD: usize = 64;
 /// The assumed memory of one argument in the state of one aggregate.
-const ARGUMENT_BYTES: usize = 96;
+pub(super) const ARGUMENT_BYTES: usize = 96;
 
 /// The progress of a partition whose rows are processed in the order of time. Stored in keyed state.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 
 mod batch;
 mod candidates;
+mod collected;
 mod current;
 mod delivery;
 mod drain;

@@ -38,7 +38,7 @@ impl<R: AsRef<[Value]>> Arguments<'_, R> {
 }
 
 /// A state from which any argument can be removed.
-enum Removable {
+pub(super) enum Removable {
     Total(Total),
     Percentile(Percentile),
     Mode(Mode),
@@ -47,7 +47,8 @@ enum Removable {
 }
 
 impl Removable {
-    fn new(aggregate: &Aggregate) -> Option<Self> {
+    /// Returns `None` if the aggregate has no such state.
+    pub fn new(aggregate: &Aggregate) -> Option<Self> {
         let state = if aggregate.is_invertible() {
             Self::Total(Total::new(aggregate))
         } else if aggregate.percentile_position(1).is_some() {
@@ -62,7 +63,7 @@ impl Removable {
     }
 
     /// Adds an argument if `sign` is 1, and removes it if that is -1.
-    fn add(&mut self, aggregate: &Aggregate, argument: &Value, sign: i64) {
+    pub fn add(&mut self, aggregate: &Aggregate, argument: &Value, sign: i64) {
         match self {
             _ if argument.is_null() => {}
             Self::Total(total) => total.add(argument, sign),
@@ -112,6 +113,22 @@ pub(super) struct Moving {
 impl Moving {
     pub fn new(aggregate: Aggregate, frame: Frame, rounding: Rounding) -> Self {
         Self { aggregate, is_sliding: frame.start != Edge::Unbounded, rounding, previous: None }
+    }
+
+    /// Continues a frame without a start from the state of the rows before all arguments.
+    pub fn resume(aggregate: Aggregate, rounding: Rounding, mut state: Removable) -> Self {
+        let result = state.result(&aggregate);
+        Self { aggregate, is_sliding: false, rounding, previous: Some((0..0, State::Removable(state), result)) }
+    }
+
+    /// Returns the state that [`resume`](Self::resume) was given.
+    pub fn rewind(self, arguments: &Arguments<'_, impl AsRef<[Value]>>) -> Option<Removable> {
+        let Some((seen, State::Removable(mut state), _)) = self.previous else { return None };
+
+        for argument in arguments.get(seen) {
+            state.add(&self.aggregate, argument, -1);
+        }
+        Some(state)
     }
 
     /// Returns the aggregate over the rows in `range`. The arguments must begin with those of the previous call.

@@ -11,6 +11,7 @@ use squall_sql::physical::{Emit, OverMode, OverWindow};
 
 use super::batch::{Batch, Changes, split_weight};
 use super::candidates::Candidates;
+use super::collected::Collected;
 use super::frames::{Pass, emit_results};
 use super::in_order::{InOrder, Progress, time_of};
 use super::marks::{Marks, Start};
@@ -64,13 +65,24 @@ impl OverBolt {
         self.output.node().input.is_retract()
     }
 
-    /// Emits the difference between the results for two versions of a partition, which begin at `start`.
-    fn emit_difference(&mut self, versions: [&Entries; 2], start: &Start, out: &mut Collector<'_>) {
+    /// Emits the difference between the results for two versions of a whole partition.
+    fn emit_difference(&mut self, versions: [&Entries; 2], out: &mut Collector<'_>) {
+        self.emit_difference_from(versions, &Start::default(), &mut Collected::default(), out);
+    }
+
+    /// Like [`emit_difference`](Self::emit_difference), for the rows from `start` on. `collected` has the earlier ones.
+    fn emit_difference_from(
+        &mut self,
+        versions: [&Entries; 2],
+        start: &Start,
+        collected: &mut Collected,
+        out: &mut Collector<'_>,
+    ) {
         let is_final = self.over.mode != OverMode::Updating || self.output.node().emit == Emit::AtEnd;
         let [before, after] = versions.map(|entries| {
             let (sorts, rows) = rows(&self.over, entries);
-            let results =
-                Pass::new(&self.over, start.past.clone(), is_final).evaluate(&self.over, &rows, start.context);
+            let pass = Pass::new(&self.over, start.past.clone(), is_final);
+            let results = pass.evaluate_after(collected, &self.over, &rows, start.context);
             Vec::from_iter(results.into_iter().map(|(row, results)| ((sorts[row], results), rows[row])))
         });
         let (mut after, mut added) = (after.into_iter().peekable(), Vec::new());
@@ -183,7 +195,8 @@ impl OverBolt {
     fn revise(&mut self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
         let partitions = self.state.partitions;
         let Some(first) = changes.values().find(|change| change.copies != 0) else { return Ok(()) };
-        let start = self.marks.rewind(&self.over, key, &first.row);
+        let mut marked = self.marks.take(&self.over, key, &first.row);
+        let start = marked.start();
 
         let before = partitions.load(&self.over, key, &start.sort.., out)?;
         let after = if self.has_removals() {
@@ -192,10 +205,12 @@ impl OverBolt {
         } else {
             partitions.append(&self.over, key, &before, changes, out)?
         };
-        self.emit_difference([&before, &after], &start, out);
+
+        marked.collected.subtract(&self.over, &before);
+        self.emit_difference_from([&before, &after], &start, &mut marked.collected, out);
 
         self.reread = self.reread.max(before.len());
-        self.marks.extend(&self.over, key, start, &after, out);
+        self.marks.put(&self.over, key, marked, &after, out);
         Ok(())
     }
 
@@ -235,7 +250,7 @@ impl OverBolt {
         if !self.has_removals() {
             cut(&self.over, &mut after);
         }
-        self.emit_difference([&before, &after], &Start::default(), out);
+        self.emit_difference([&before, &after], out);
         progress.remove(out, key)?;
         let copies = |Entry { row, copies }| std::iter::repeat_n(row, copies as usize);
         let rows = || after.into_values().flat_map(copies).collect();
@@ -248,7 +263,7 @@ impl OverBolt {
         self.state.progress.remove(out, key)?;
 
         if self.output.node().emit != Emit::AtEnd {
-            self.emit_difference([&entries, &Entries::new()], &Start::default(), out);
+            self.emit_difference([&entries, &Entries::new()], out);
         }
         Ok(())
     }
@@ -380,7 +395,7 @@ impl Builtin for OverBolt {
             // The input has ended, and nothing has been emitted yet.
             OverMode::Updating => {
                 let entries = self.state.partitions.load(&self.over, key, .., out)?;
-                self.emit_difference([&Entries::new(), &entries], &Start::default(), out);
+                self.emit_difference([&Entries::new(), &entries], out);
                 Ok(())
             }
         }

@@ -49,11 +49,16 @@ fn run(sql: &str, revision: Revision, input: Mock) -> Completed {
 fn a_resumed_over_gives_exactly_the_results_of_one_pass() {
     let input = nearly_sorted(300);
     let framed = "sum(x) OVER w, stddev(x) OVER w, max(n) OVER w, first_value(x) OVER w, last_value(x) OVER w";
+    let collected = "median(x) OVER w, mode(n) OVER w, count(DISTINCT x) OVER w, sum(DISTINCT n) OVER w, sum(n) OVER w";
 
     for (calls, frame) in [
         ("row_number() OVER w, rank() OVER w, dense_rank() OVER w", ""),
         ("lag(x, 3) OVER w, lead(x, 2) OVER w", ""),
         ("median(x) OVER w, count(DISTINCT n) OVER w", "ROWS 35 PRECEDING"),
+        (collected, ""),
+        (collected, "ROWS BETWEEN UNBOUNDED PRECEDING AND 40 PRECEDING"),
+        (collected, "RANGE BETWEEN UNBOUNDED PRECEDING AND 3 FOLLOWING"),
+        ("sum(DISTINCT x) OVER w", ""),
         ("ntile(3) OVER w", ""),
         (framed, ""),
         (framed, "ROWS BETWEEN 40 PRECEDING AND 2 FOLLOWING"),
