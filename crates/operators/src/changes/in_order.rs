@@ -4,6 +4,7 @@
 //! as its frame, so a large partition also stays in memory, with the state of its aggregates.
 
 use std::iter::repeat_n;
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
@@ -15,12 +16,19 @@ use super::Output;
 use super::frames::{Pass, Past, emit_results};
 use super::partition::{Entry, Partitions, sort_key};
 use super::pending::row_bytes;
+use crate::expiry;
 use crate::transform::timestamp;
 
 /// A partition stays in memory if reading it again would take more rows and arguments than this.
 const MAX_REREAD: usize = 64;
 /// The assumed memory of one argument in the state of one aggregate.
 pub(super) const ARGUMENT_BYTES: usize = 96;
+
+/// With a time to live, the stored rows outlive their partition's progress by this long. A partition that is in memory
+/// therefore need not write them again for each batch. It is a constant, so that an update can shorten the TTL.
+pub(super) const ROW_GRACE: Duration = Duration::from_secs(60);
+/// It also writes them after this fraction of the TTL, because releases up to 0.4 allow no grace after a rollback.
+const RENEWALS_PER_TTL: u32 = 64;
 
 /// The progress of a partition whose rows are processed in the order of time. Stored in keyed state.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -89,6 +97,8 @@ struct Loaded {
     /// The memory of the inherited arguments and the first `charged` rows, once the partition has been kept.
     memory: Option<IndexMemory>,
     charged: usize,
+    /// With a time to live, the time at which all stored rows were last written.
+    renewed: Option<Timestamp>,
 }
 
 impl Loaded {
@@ -100,6 +110,7 @@ impl Loaded {
             pass: Pass::new(over, past.clone(), true),
             memory: None,
             charged: 0,
+            renewed: None,
         }
     }
 
@@ -135,20 +146,25 @@ pub(super) struct InOrder {
     reach: Reach,
     partitions: Partitions,
     progress: ValueState<Progress>,
-    /// Whether the store expires the rows, so that those in use must be written again.
-    renews: bool,
+    /// If the store expires the rows, the longest time for which those in use may remain unwritten.
+    renewal: Option<Duration>,
     large: HashMap<Box<[Value]>, Loaded>,
 }
 
 impl InOrder {
-    pub fn new(over: &OverWindow, partitions: Partitions, progress: ValueState<Progress>, renews: bool) -> Self {
+    pub fn new(
+        over: &OverWindow,
+        partitions: Partitions,
+        progress: ValueState<Progress>,
+        ttl: Option<Duration>,
+    ) -> Self {
         Self {
             over: over.clone(),
             unlimited: OverWindow { limit: None, ..over.clone() },
             reach: Reach::of(over),
             partitions,
             progress,
-            renews,
+            renewal: ttl.map(|ttl| ROW_GRACE.min(ttl / RENEWALS_PER_TTL)),
             large: HashMap::new(),
         }
     }
@@ -198,9 +214,8 @@ impl InOrder {
         } else {
             self.progress.insert(out, key, Progress { last, past })?;
         }
-        if self.renews {
-            self.renew(key, loaded.stored(), out)?;
-        } else if loaded.is_worth_keeping() {
+        self.renew(key, &mut loaded, out)?;
+        if loaded.is_worth_keeping() {
             self.keep(key, loaded, out);
         }
 
@@ -243,8 +258,16 @@ impl InOrder {
         Ok(())
     }
 
-    fn renew(&self, key: &[Value], rows: &[Vec<Value>], out: &mut Collector<'_>) -> Result {
-        for copies in rows.chunk_by(|a, b| a == b) {
+    /// Writes a partition's rows again if they could otherwise expire before its progress.
+    fn renew(&self, key: &[Value], loaded: &mut Loaded, out: &mut Collector<'_>) -> Result {
+        let Some(renewal) = self.renewal else { return Ok(()) };
+        let now = expiry::now(out);
+        if loaded.renewed.is_some_and(|renewed| now < renewed + renewal) {
+            return Ok(());
+        }
+
+        loaded.renewed = Some(now);
+        for copies in loaded.stored().chunk_by(|a, b| a == b) {
             self.partitions.0.insert(out, key, &sort_key(&self.over, &copies[0]), &(copies.len() as i64))?;
         }
         Ok(())

@@ -13,7 +13,7 @@ use super::batch::{Batch, Changes, split_weight};
 use super::candidates::Candidates;
 use super::collected::Collected;
 use super::frames::{Pass, emit_results};
-use super::in_order::{InOrder, Progress, time_of};
+use super::in_order::{InOrder, Progress, ROW_GRACE, time_of};
 use super::marks::{Marks, Start};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
@@ -138,8 +138,9 @@ impl OverBolt {
         if let Some(deadlines) = self.deadlines {
             deadlines.renew(key, out)?;
         }
-        if self.renews {
-            self.state.progress.get_mut(out, key)?;
+        // The rows of a partition that has expired may still be there.
+        if self.renews && self.state.progress.get_mut(out, key)?.is_none() {
+            self.state.partitions.drain(&self.over, key, out)?;
         }
         if self.waits_for_end() {
             self.state.timers.set(out, key, Timestamp::MAX)?;
@@ -316,7 +317,9 @@ impl Builtin for OverBolt {
         let deadlines = over.is_updating_top_n().then(|| Deadlines::open(context, setup.ttl)).transpose()?;
         let ttl = setup.ttl.filter(|_| deadlines.is_none());
         let state = State {
-            partitions: Partitions(context.map_state_with_ttl("rows", ttl)?.compact()),
+            partitions: Partitions(
+                context.map_state_with_ttl("rows", ttl.map(|ttl| ttl.saturating_add(ROW_GRACE)))?.compact(),
+            ),
             progress: context.value_state_with_ttl("progress", ttl)?.compact(),
             timers: context.stored_timers("timers")?,
         };
@@ -343,7 +346,7 @@ impl Builtin for OverBolt {
             renews: ttl.is_some(),
             batch: Batch::default(),
             marks: Marks::default(),
-            in_order: InOrder::new(over, state.partitions, state.progress, ttl.is_some()),
+            in_order: InOrder::new(over, state.partitions, state.progress, ttl),
             reread: 0,
             has_barriers: super::has_barriers(context),
             output: Output::open(setup, context)?,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use squall::Value;
-use squall::testing::Mock;
+use squall::testing::{CompleteOptions, Mock, complete_topology};
+use squall::{Checkpoints, Value};
 
 use crate::common::{Pipeline, event, plan, result, rows};
 
@@ -96,4 +96,29 @@ fn duplicates_keep_their_key() {
     let a = [(0, "x", 1), (40, "x", 2), (80, "x", 3), (120, "x", 4), (190, "x", 5)];
     assert_eq!(run("SELECT n FROM a QUALIFY row_number() OVER (PARTITION BY k) = 1", &a, &[]), ["1", "5"]);
     assert_eq!(run("SELECT DISTINCT k FROM a", &a, &[]), ["x", "x"]);
+}
+
+#[test]
+fn a_long_frame_keeps_its_rows_until_its_key_is_forgotten() {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.ttl = Some(Duration::from_secs(60));
+    let schema = pipeline.catalog.streams.get_mut("a").unwrap();
+    schema.event_time = None;
+    schema.arrival_time = Some(5);
+
+    // The crash comes long after the first rows were written. The last but one pause is longer than the TTL.
+    let pauses_ms = [vec![0; 100], vec![400; 400], vec![59_000, 61_000, 1_000]].concat();
+    let mut input = Mock::new();
+    for pause in pauses_ms {
+        input = input.wait(Duration::from_millis(pause)).row(event("x", 1, 0));
+    }
+
+    let sql = "SELECT sum(n) OVER (PARTITION BY k ORDER BY proctime() ROWS 1000 PRECEDING) FROM a";
+    let mut builder = pipeline.query("q", sql).builder;
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(5)));
+    let options = CompleteOptions::new().mock("a", input).mock("b", Mock::new());
+    let done = complete_topology(builder, options.crash_at(Duration::from_secs(150))).expect("it runs");
+
+    let sums: Vec<_> = rows(&done, "q").iter().filter_map(|row| row[0].as_i64()).collect();
+    assert_eq!(sums, Vec::from_iter((1..=501).chain([1, 2])));
 }
