@@ -1,4 +1,4 @@
-"""Runs the Nexmark queries on Squall and Flink, checks each final result against DuckDB, and times them."""
+"""Runs the Nexmark queries on Squall and its peers, checks each final result against DuckDB, and times them."""
 
 from harness import flink
 from harness.options import new_parser, parse_comparison
@@ -12,7 +12,7 @@ def main() -> None:
     parser.add_argument(
         "--queries", dest="jobs", nargs="+", choices=QUERIES, default=QUERIES, metavar="qN", help="default: q0 to q23"
     )
-    options = parse_comparison(parser, peers=flink.ENGINES, default_peers=[], rounds=0, heap="2g")
+    options = parse_comparison(parser, peers=["duckdb", *flink.ENGINES], default_peers=[], rounds=0, heap="2g")
     Nexmark(options).run()
 
 

@@ -57,9 +57,12 @@ class Nexmark(Suite):
         return f"data={data}"
 
     def peer_supports(self, engine: str, job: str) -> bool:
-        return job in FLINK_QUERIES
+        return engine == "duckdb" or job in FLINK_QUERIES
 
     def peer_command(self, engine: str, job: str, data: Path, output: Path) -> Command:
+        if engine == "duckdb":
+            return [self.options.cache.python(DUCKDB), HERE / "with_duckdb.py", job, data, output]
+
         script = flink_script(
             job, lambda table: flink.file_table(data / f"{table}.jsonl"), partial(flink.file_table, output)
         )
