@@ -9,10 +9,14 @@ use squall::{Collector, Result, SortKey, Value};
 use squall_sql::physical::Aggregate;
 
 use super::arguments::Arguments;
-use crate::total::Selection;
+use crate::total::{Nearby, Selection};
 
 /// The most entries that are read at a time.
 const PAGE: i64 = 1_024;
+/// A percentile reads ahead by one entry for this many arguments. The state's budget does not count these entries, so
+/// they must take less memory than the table's filters.
+const ARGUMENTS_PER_NEARBY: i64 = 1_024;
+const MAX_NEARBY: i64 = 64;
 const MALFORMED: &str = "the stored arguments of a percentile or mode are malformed";
 
 /// The orders of the entries. Their numbers are stored.
@@ -80,16 +84,39 @@ impl<'a> Selector<'a> {
         self.sort_key(order, &self.selection.argument, self.selection.rank)
     }
 
+    /// Returns up to `limit` entries from `start` on, and at least one unless there are none.
+    fn entries(
+        &mut self,
+        order: Order,
+        start: Bound<SortKey>,
+        limit: i64,
+        out: &mut Collector<'_>,
+    ) -> Result<Vec<(SortKey, i64)>> {
+        let end = self.prefix(order) + 1;
+        let mut scan = |start, limit: i64| {
+            self.table.0.scan(out, self.key, (start, Excluded(SortKey::new().int(end))), limit.min(PAGE) as usize)
+        };
+
+        let ahead = MAX_NEARBY.min(self.selection.count / ARGUMENTS_PER_NEARBY);
+        let Some(nearby) = self.selection.nearby.get_mut(order as usize).filter(|_| limit < ahead) else {
+            return Ok(scan(start, limit)?);
+        };
+
+        if nearby.entries_from(&start).is_empty() {
+            *nearby = Nearby::new(start.clone(), scan(start.clone(), ahead)?);
+        }
+        Ok(nearby.entries_from(&start).iter().take(limit as usize).cloned().collect())
+    }
+
     /// Returns between one and `limit` arguments from `start` on, with their copies.
     fn read(
-        &self,
+        &mut self,
         order: Order,
         start: Bound<SortKey>,
         limit: i64,
         out: &mut Collector<'_>,
     ) -> Result<Vec<(Value, i64)>> {
-        let end = Excluded(SortKey::new().int(self.prefix(order) + 1));
-        let entries = self.table.0.scan(out, self.key, (start, end), limit.min(PAGE) as usize)?;
+        let entries = self.entries(order, start, limit, out)?;
 
         let decode = |(sort, copies): (SortKey, i64)| {
             let mut reader = sort.reader();
@@ -103,7 +130,11 @@ impl<'a> Selector<'a> {
         arguments.filter(|it| !it.is_empty()).ok_or_else(|| MALFORMED.into())
     }
 
-    fn write(&self, sort: &SortKey, before: i64, after: i64, out: &mut Collector<'_>) -> Result {
+    fn write(&mut self, sort: &SortKey, before: i64, after: i64, out: &mut Collector<'_>) -> Result {
+        for nearby in &mut self.selection.nearby {
+            nearby.write(sort, after);
+        }
+
         self.table.replace(self.key, sort, before, after, out)
     }
 

@@ -1,6 +1,7 @@
 //! The running result of one aggregate.
 
 mod exact_sum;
+mod nearby;
 mod selection;
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,7 @@ use squall::Value;
 use squall_sql::physical::{Accumulator, Aggregate, AggregateError, DecimalSum};
 
 pub(crate) use self::exact_sum::ExactSum;
+pub(crate) use self::nearby::Nearby;
 pub(crate) use self::selection::Selection;
 
 /// The running result of one aggregate, over the arguments that count. Sums are exact, so they depend neither on the

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use squall::Value;
 
+use super::nearby::Nearby;
+
 /// The argument that a percentile or `mode` has selected. Checkpoints store this type.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Selection {
@@ -17,4 +19,7 @@ pub(crate) struct Selection {
     /// For a percentile, the number of arguments before the selected one. For `mode`, the copies of that one.
     pub rank: i64,
     pub result: Value,
+    /// For a percentile, the entries after the selected one in the forward and in the backward order.
+    #[serde(skip)]
+    pub nearby: [Nearby; 2],
 }

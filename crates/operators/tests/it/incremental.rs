@@ -206,6 +206,55 @@ fn percentiles_and_modes_follow_removals() {
 }
 
 #[test]
+fn a_large_median_follows_each_row_that_moves_its_cursor() {
+    let mut random = Random(4);
+    let mut input = Vec::new();
+    for _ in 0..9_000 {
+        input.push(event("x", 10 * random.below(2_000), 0));
+    }
+    // These rows fall between the arguments around the median, and some repeat them.
+    for _ in 0..3_000 {
+        input.push(event("x", 9_700 + random.below(600), 0));
+    }
+
+    let sql = "SELECT count(*), median(n) FROM a";
+    let results = rows(&run(sql, Revision::LATEST, paced(&input, 1_000)), "q");
+
+    let mut sorted = Vec::new();
+    for (row, result) in input.iter().zip(&results) {
+        let n = row[2].as_i64().expect("an integer");
+        sorted.insert(sorted.partition_point(|other| *other < n), n);
+
+        let middle = sorted[(sorted.len() - 1) / 2] + sorted[sorted.len() / 2];
+        assert_eq!(result[1], (middle as f64 / 2.0).into(), "after {} rows", sorted.len());
+    }
+    assert_eq!(results.len(), input.len());
+}
+
+#[test]
+fn a_large_median_follows_each_removal() {
+    let row = |id: i64, x: i64, at| {
+        let mut row = event("x", 0, at);
+        row[0] = id.into();
+        row[3] = (x as f64).into();
+        row
+    };
+    let mut input = paced(&Vec::from_iter((0..8_001).map(|id| row(id, id, 0))), 8_001);
+
+    // Each step moves the argument after the median, and two before it, to the end.
+    for step in 0..50 {
+        let median = 4_000 + 3 * step;
+        input = input.row(row(median + 1, 10_000, 1)).wait(Duration::from_millis(10));
+        input = input.row(row(step, 10_000, 1)).wait(Duration::from_millis(10));
+        input = input.row(row(1_000 + step, 10_000, 1)).wait(Duration::from_millis(10));
+    }
+
+    let sql = format!("SELECT median(x) FROM {REPLACED} t");
+    let done = run(&sql, Revision::LATEST, input);
+    assert_eq!(result(&done, "q", plan(&sql).output()), [[4_150.0.into()]]);
+}
+
+#[test]
 fn an_expired_group_leaves_no_argument_of_its_median() {
     let early = Mock::rows((0..200).map(|n| event("x", n, 0))).wait(Duration::from_secs(100));
     let input = (0..=100).fold(early, |mock, n| mock.row(event("x", 3 * n, 0)));
