@@ -23,6 +23,7 @@ masters:
   confirmReplicas: null
   storage: 10Gi
   storageClass: ""
+  # With results, add up to `results.memory` (512MiB) for their server, and as much for each running query.
   resources:
     requests: { cpu: 250m, memory: 128Mi }
   # More host names for the dashboard, such as an Ingress's. The Service's names in cluster.local are always allowed.

@@ -98,6 +98,8 @@ pub enum Harm {
     Undeleted { name: String, sink: String },
     #[error("`{name}` has a new slot, so the targets would keep changes from after the savepoint that no longer hold")]
     NewSlot { name: String },
+    #[error("the result `{name}` has other columns, another `key` or `order`, or has gained or lost `keep`")]
+    Layout { name: String },
 }
 
 /// The reason why a rebuild is refused.
@@ -169,7 +171,9 @@ impl Harm {
             Self::Missed { name, input } | Self::Changed { name, input } => (input, name),
             Self::Repeated { name, added, .. } | Self::Moved { name, added, .. } => (added, name),
             Self::Undeleted { sink, .. } => (sink, sink),
-            Self::Stored { name } | Self::NewSlot { name } | Self::Emptied { name, .. } => (name, name),
+            Self::Stored { name } | Self::NewSlot { name } | Self::Layout { name } | Self::Emptied { name, .. } => {
+                (name, name)
+            }
         }
     }
 }
@@ -194,6 +198,10 @@ impl UnsafeEdit {
                 let reset = reset.join(" --reset ");
 
                 match obstacle.as_deref() {
+                    obstacle if matches!(**harm, Harm::Layout { .. }) => {
+                        let rebuild = if obstacle.is_none() { "--rebuild to compute it again, or " } else { "" };
+                        format!("pass {rebuild}--reset {reset} to start it empty")
+                    }
                     None => format!(
                         "{rename}repeat the command with --rebuild, which computes the results again from the history \
                          (--delete-stale also deletes the keys that they lack); or empty the targets and pass --reset {reset}"

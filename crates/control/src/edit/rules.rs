@@ -68,6 +68,13 @@ fn harm(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
         .or_else(|| undeleted_totals(comparison, node))
         .or_else(|| repeated_rows(comparison, node))
         .or_else(|| overwritten_totals(comparison, node))
+        .or_else(|| changed_layout(comparison, node))
+}
+
+/// Finds a result that cannot read its stored rows.
+fn changed_layout(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
+    let old = comparison.kept(node).filter(|_| node.is_result && !comparison.is_reset(node))?;
+    (old.state_versions != node.state_versions).then(|| Harm::Layout { name: node.name.clone() })
 }
 
 /// Returns `true` if `reader` gives wrong results unless it gets all rows of `producer`.

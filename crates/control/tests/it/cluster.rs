@@ -394,7 +394,8 @@ pub fn result_token() -> Command {
 
 #[test]
 fn a_token_keeps_its_results_in_a_snapshot() {
-    let reopen = |log: &Log| squall_control::State::decode(&log.state.encode(), Supported::newest()).unwrap();
+    let newest = squall_control::Supported::newest();
+    let reopen = |log: &Log| squall_control::State::decode(&log.state.encode(), newest).unwrap();
     Log::at_level(11).refused(result_token());
 
     for has_bucket in [false, true] {

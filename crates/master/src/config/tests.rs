@@ -55,6 +55,7 @@ fn the_commented_file_shows_the_defaults() {
             "advertise",
             "data_dir",
             "hold_level",
+            "results.listen",
             "tls.cert",
             "tls.key",
             "tls.ca",

@@ -185,9 +185,12 @@ impl Door {
             let mut session = Session::new(Arc::clone(&self.shared), scope, option("user"), option("database"));
             session.set("application_name", option("application_name"))?;
 
-            let in_flags = option("options").split_once("search_path=").and_then(|(_, rest)| rest.split(' ').next());
-            if let Some(path) = options.get("search_path").map(String::as_str).or(in_flags) {
-                session.set("search_path", path)?;
+            for name in ["search_path", "statement_timeout"] {
+                let after_name = option("options").split_once(&format!("{name}="));
+                let in_flags = after_name.and_then(|(_, rest)| rest.split(' ').next());
+                if let Some(value) = options.get(name).map(String::as_str).or(in_flags) {
+                    session.set(name, value)?;
+                }
             }
             Ok((session, token))
         }))

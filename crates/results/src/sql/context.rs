@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall_component::clock::Clock;
 use squall_types::Timestamp;
@@ -113,7 +114,13 @@ impl Context {
         value.ok_or_else(|| Error::new(Kind::BadRequest, format!("unknown setting `{name}`"), "check its spelling"))
     }
 
-    /// Records a setting. Only `search_path` has an effect.
+    /// Returns the time that a query may take.
+    pub fn time_limit(&self) -> Duration {
+        let own = self.settings.get("statement_timeout").and_then(|values| timeout(values));
+        own.filter(|own| !own.is_zero()).unwrap_or(Duration::MAX).min(self.shared.limits.query_time)
+    }
+
+    /// Records a setting. Only `search_path` and `statement_timeout` have an effect.
     pub fn set(&mut self, name: &str, values: Option<&[String]>) -> Result<()> {
         let Some(values) = values else {
             self.settings.remove(name);
@@ -133,6 +140,10 @@ impl Context {
             return Err(Error::new(Kind::Unsupported, format!("`{name}` cannot be set to {value:?}"), next_step));
         }
 
+        if name == "statement_timeout" && timeout(values).is_none() {
+            return Err(Error::new(Kind::BadRequest, format!("{value:?} is not a duration"), "write it like '5s'"));
+        }
+
         let is_new = !self.settings.contains_key(name);
         if is_new && self.settings.len() >= MAX_SETTINGS || name.len() + value.len() > MAX_SETTING_BYTES {
             let cause = format!("a session has at most {MAX_SETTINGS} settings, of {MAX_SETTING_BYTES} bytes each");
@@ -141,4 +152,10 @@ impl Context {
         self.settings.insert(name.to_owned(), values.to_vec());
         Ok(())
     }
+}
+
+/// Parses a duration, which is in milliseconds if it has no unit.
+fn timeout(values: &[String]) -> Option<Duration> {
+    let text = values.concat().replace(' ', "").replace("min", "m");
+    text.parse().map(Duration::from_millis).ok().or_else(|| squall_types::duration::parse(&text).ok())
 }

@@ -61,7 +61,7 @@ impl Rewritten {
                 (String::new(), at + 2)
             } else if let Some(index) = tokens.parameter(at) {
                 let parameter = parameters.get(index).ok_or_else(|| missing(index).at(tokens.start(at)))?;
-                (parameter_sql(tokens, at, parameter)?, at + 1)
+                (parameter_sql(tokens, at, parameter, &rewritten.inputs)?, at + 1)
             } else if let Some(call) = context.call(tokens, at).await? {
                 let is_listed = at < select_end && outermost.binary_search(&at).is_ok();
                 (call_sql(tokens, at, &call, is_listed)?, call.next)
@@ -163,12 +163,18 @@ fn is_array(tokens: &Tokens, at: usize) -> bool {
         && *tokens.get(at + 1) == Token::RParen
 }
 
-fn parameter_sql(tokens: &Tokens, at: usize, parameter: &Parameter) -> Result<String> {
+fn parameter_sql(tokens: &Tokens, at: usize, parameter: &Parameter, inputs: &[Input]) -> Result<String> {
     if is_count(tokens, at) {
         let none = if tokens.is(at - 1, &["offset"]) { 0 } else { i32::MAX as u64 };
         return Ok(parameter.count()?.unwrap_or(none).to_string());
     }
-    if is_array(tokens, at) { parameter.array() } else { parameter.sql() }
+    if !is_array(tokens, at) {
+        return parameter.sql();
+    }
+
+    // Unlike a single string, the items of an array do not take their type from the context.
+    let data_type = parameter.data_type.or_else(|| guess_type(tokens, tokens.parameter(at)?, inputs));
+    Parameter { text: parameter.text.clone(), data_type }.array()
 }
 
 /// `is_listed` says that the call is in the outermost select list, where it may be a whole column.

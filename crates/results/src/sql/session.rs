@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall_sql::sqlparser::tokenizer::Token;
 use squall_types::result::{Position, Scope};
@@ -120,7 +121,9 @@ impl Session {
                 let (columns, rows) = query.answer(&self.0);
                 Answer::of_rows(&shared, columns, &rows)
             }
-            Form::Query(lookup) => in_time(&shared, self.select(statement, lookup.as_deref(), parameters)).await,
+            Form::Query(lookup) => {
+                in_time(self.0.time_limit(), self.select(statement, lookup.as_deref(), parameters)).await
+            }
         };
         answer.map(Outcome::Rows)
     }
@@ -216,7 +219,7 @@ impl Session {
             let _turn = turn(&shared).await?;
             Box::pin(engine::run(&shared, &query, true)).await
         };
-        Ok(Some(in_time(&shared, plan).await?.columns))
+        Ok(Some(in_time(self.0.time_limit(), plan).await?.columns))
     }
 
     fn command(&mut self, command: &Command) -> Result<Outcome> {
@@ -258,8 +261,7 @@ impl Session {
     }
 }
 
-async fn in_time(shared: &Shared, query: impl Future<Output = Result<Answer>>) -> Result<Answer> {
-    let limit = shared.limits.query_time;
+async fn in_time(limit: Duration, query: impl Future<Output = Result<Answer>>) -> Result<Answer> {
     tokio::time::timeout(limit, query).await.unwrap_or_else(|_| {
         let next_step = "add a condition on the key, compute it in the pipeline, or raise `results.query_time`";
         Err(Error::new(Kind::TimedOut, format!("the query has taken longer than {limit:?}"), next_step))

@@ -314,6 +314,19 @@ export interface Failure {
   status: number;
 }
 
+/** The checkpoint that an answer comes from. */
+export interface Freshness {
+  /** The time at which the checkpoint began, in Unix milliseconds. */
+  checkpoint_at_ms: number;
+  /** The pipeline's health: `green`, `amber` or `red`, or `unknown` without a leader. */
+  health: string;
+  /** The pipeline has had no input since the checkpoint, which is then current whatever its age. */
+  idle: boolean;
+  pipeline: string;
+  /** Pass it as `after` to get an answer that is at least as new. */
+  position: string;
+}
+
 /** The declared graph. It exists even when no slot reports. */
 export interface Graph {
   edges: GraphEdge[];
@@ -580,6 +593,14 @@ export interface Preview {
   unplaced: Executor[];
 }
 
+export interface QueryAnswer {
+  columns: ResultColumn[];
+  /** One entry for each pipeline that the query has read. */
+  freshness: Freshness[];
+  /** Each row has a value for each column. */
+  rows: Json[][];
+}
+
 /** A component's input queues. */
 export interface Queue {
   /** The capacity, or 0 if the component is chained and has no queue. */
@@ -597,6 +618,76 @@ export interface Resources {
   /** Mebibytes of memory. */
   memory_mib: number;
 }
+
+export interface ResultBegin {
+  /** The position to which the step leads. */
+  position: string;
+}
+
+export interface ResultChanges {
+  /** Each has the columns of the identity. */
+  deletions: ResultRow[];
+  result: string;
+  /** Each replaces the row with its identity. */
+  upserts: ResultRow[];
+}
+
+export interface ResultColumn {
+  name: string;
+  /** As in a pipeline file. */
+  type: string;
+}
+
+export interface ResultInfo {
+  /** The stored size. */
+  bytes: number;
+  columns: ResultColumn[];
+  freshness: Freshness | null;
+  /** The columns that identify a row. */
+  identity: string[];
+  /** The columns by which rows are looked up. */
+  key: string[];
+  name: string;
+  /** The column that sorts the rows of one key, highest first. */
+  order: string | null;
+  pipeline: string;
+  /** The reason why the result cannot be read yet. It then has no columns. */
+  problem: string | null;
+}
+
+export interface ResultList {
+  results: ResultInfo[];
+}
+
+export interface ResultPage {
+  columns: ResultColumn[];
+  freshness: Freshness;
+  /** Pass it as `page` to get the next rows. It is null on the last page. */
+  next_page: string | null;
+  rows: ResultRow[];
+}
+
+export interface ResultQuery {
+  /** A position of a pipeline that the query reads. The answer is at least as new. */
+  after?: string;
+  /** The values of `$1`, `$2` and so on: strings, numbers, booleans or null. */
+  parameters?: Json[];
+  /** One `SELECT`, which names a result as `PIPELINE.RESULT`. */
+  sql: string;
+}
+
+/** The subscriber must discard its rows of a result. */
+export interface ResultReset {
+  /** `start`, `rebuilt`, `expired` or `replaced`. After the last, the result may lack rows that the subscriber had. */
+  cause: string;
+  /** Identifies the latest time that the result was replaced. */
+  origin: string;
+  result: string;
+}
+
+/** A row as the server has written it, which keeps all digits of its numbers. */
+export type ResultRow =
+  | { [key: string]: Json };
 
 /** A caller's permissions. Each role includes those before it. */
 export type Role =

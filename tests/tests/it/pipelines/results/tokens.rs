@@ -13,7 +13,7 @@ async fn a_token_reads_only_its_results() {
     site.submit("shop", SHOP, &[]);
 
     let created = site.cluster.json(&["tokens", "create", "app", "--results", "shop.counts"]).unwrap();
-    let token = created["secret"].as_str().unwrap();
+    let token = created["token"].as_str().unwrap();
     let master = masters(&site)[0];
     let psql = |password: &str, sql: &str| {
         site.postgres.try_psql_at(&format!("postgresql://app:{password}@{}/squall", master.postgres), sql)
@@ -32,10 +32,10 @@ async fn a_token_reads_only_its_results() {
     assert_eq!(psql(token, "SELECT table_name FROM information_schema.tables").unwrap(), "counts");
     assert_eq!(get("")["results"].as_array().unwrap().len(), 1);
     for sql in ["SELECT * FROM shop.customers WHERE id = 1", "SELECT (SELECT max(id) FROM shop.customers)"] {
-        assert!(psql(token, sql).unwrap_err().contains("SQ7200"), "{sql}");
+        assert!(psql(token, sql).unwrap_err().contains("permission denied"), "{sql}");
     }
     for path in ["/shop/customers", "/shop/counts,customers/changes"] {
-        assert_eq!(get(path)["code"], "SQ7200", "{path}");
+        assert!(get(path).to_string().contains("permission denied"), "{path}");
     }
 
     let mut status = std::process::Command::new(squall_tests::binary::squall());
