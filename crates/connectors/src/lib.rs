@@ -18,7 +18,8 @@ mod broker;
     feature = "s3",
     feature = "mqtt",
     feature = "nats",
-    feature = "redis"
+    feature = "redis",
+    feature = "results"
 ))]
 mod columns;
 mod connector;
@@ -29,7 +30,7 @@ pub mod generator;
 pub mod http;
 #[cfg(feature = "http-ingest")]
 pub mod ingest;
-#[cfg(any(feature = "http-ingest", feature = "postgres", feature = "sse", feature = "websocket"))]
+#[cfg(any(feature = "http-ingest", feature = "postgres", feature = "results", feature = "sse", feature = "websocket"))]
 mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;
@@ -58,7 +59,8 @@ mod object;
     feature = "s3",
     feature = "mqtt",
     feature = "nats",
-    feature = "redis"
+    feature = "redis",
+    feature = "results"
 ))]
 #[cfg_attr(
     not(all(feature = "kafka", feature = "postgres", feature = "redis")),
@@ -77,11 +79,20 @@ mod pace;
 mod parquet;
 #[cfg(feature = "postgres")]
 pub mod postgres;
-#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis", feature = "sse", feature = "websocket"))]
+#[cfg(any(
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis",
+    feature = "results",
+    feature = "sse",
+    feature = "websocket"
+))]
 mod reconnect;
 #[cfg(feature = "redis")]
 pub mod redis;
 pub mod registry;
+#[cfg(feature = "results")]
+pub mod result;
 #[cfg(feature = "s3")]
 pub mod s3;
 #[cfg(feature = "sse")]

@@ -47,6 +47,8 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.sink::<crate::postgres::PostgresSinkOptions>();
     #[cfg(feature = "postgres")]
     visitor.table::<crate::postgres::PostgresTableOptions>();
+    #[cfg(feature = "results")]
+    visitor.source::<crate::result::ResultOptions>();
     #[cfg(feature = "s3")]
     visitor.source::<crate::s3::S3SourceOptions>();
     #[cfg(feature = "s3")]
@@ -62,11 +64,16 @@ pub fn missing_feature(name: &str) -> Option<&'static str> {
         ("nats", cfg!(feature = "nats")),
         ("postgres", cfg!(feature = "postgres")),
         ("redis", cfg!(feature = "redis")),
+        ("results", cfg!(feature = "results")),
         ("s3", cfg!(feature = "s3")),
         ("sse", cfg!(feature = "sse")),
         ("websocket", cfg!(feature = "websocket")),
     ];
-    let name = if name == "postgres-cdc" { "postgres" } else { name };
+    let name = match name {
+        "postgres-cdc" => "postgres",
+        "result" => "results",
+        other => other,
+    };
     features.into_iter().find(|(feature, is_built)| *feature == name && !is_built).map(|(feature, _)| feature)
 }
 

@@ -10,7 +10,7 @@ use squall_component::checkpoint::format::ResultEntry;
 use squall_proto::v1;
 use squall_proto::v1::result_event::Kind as Event;
 use squall_proto::v1::result_reset::Cause;
-use squall_types::result::{Position, Scope};
+use squall_types::result::{MAX_FOLLOWED, Position, Scope};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -19,7 +19,6 @@ use crate::error::{Error, Kind, Result};
 use crate::json::Objects;
 use crate::table::{Scan, Table, take_row};
 
-const MAX_RESULTS: usize = 64;
 /// The size of the rows in one message.
 const MESSAGE_BYTES: usize = 32 << 10;
 /// The longest and the shortest time before a commit that has no changes.
@@ -102,8 +101,8 @@ fn read_changes(scan: &mut Scan) -> Result<v1::ResultChanges> {
 
 impl Subscription {
     pub async fn open(catalog: &Catalog, scope: Scope, request: v1::FollowResultsRequest) -> Result<Self> {
-        if !(1..=MAX_RESULTS).contains(&request.results.len()) {
-            let cause = format!("a stream has from 1 to {MAX_RESULTS} results");
+        if !(1..=MAX_FOLLOWED).contains(&request.results.len()) {
+            let cause = format!("a stream has from 1 to {MAX_FOLLOWED} results");
             return Err(Error::new(Kind::BadRequest, cause, "change `results`"));
         }
 

@@ -19,8 +19,16 @@ pub const DROPPED_TABLE: &str = "dropped";
 
 /// Marks the bolt that stores a result.
 pub const RESULT: Setting<Declaration> = Setting::new("squall.result");
-/// The pipelines of the same cluster whose results a topology reads.
+/// The pipelines of the same cluster whose results a spout reads.
 pub const READS_RESULTS: Setting<Vec<String>> = Setting::new("squall.reads_results");
+
+/// The most results in one subscription.
+pub const MAX_FOLLOWED: usize = 64;
+
+/// The variable from which a slot learns its masters, as `SCHEME://HOST:PORT,HOST:PORT`.
+pub const MASTERS_VARIABLE: &str = "SQUALL_SLOT_MASTERS";
+/// The variable that has the cluster's certificate authority in PEM, if it uses TLS.
+pub const AUTHORITY_VARIABLE: &str = "SQUALL_SLOT_AUTHORITY";
 
 /// The columns of a result, and the way in which its rows are found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -352,13 +352,16 @@ impl Daemon {
 
     fn slot_context(&self, number: u16) -> SlotContext {
         let slots = &self.parts.config.slots;
+        let mut environment = slots::environment(&self.parts.config, std::env::vars_os(), crate::java::HOME.as_deref());
+        environment.extend(slots::cluster_environment(&self.parts.config, &self.masters()));
+
         SlotContext {
             number,
             folder: self.parts.store.slot(number),
             owner: self.parts.store.owner(number),
             user: self.parts.user,
             limits: self.parts.limits.clone(),
-            environment: slots::environment(&self.parts.config, std::env::vars_os(), crate::java::HOME.as_deref()),
+            environment,
             cells: self.parts.cells.clone(),
             logs: (slots.log_size.get(), slots.log_files),
             worker: self.parts.name.clone(),

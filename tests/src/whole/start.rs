@@ -87,7 +87,8 @@ impl Whole {
         let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
         let address = free();
         let mut master = daemon(dir.path(), "master", "master-1", &address, &address);
-        master.args(["--tokens-required", "true"]).stderr(log.try_clone().expect("a file can be shared"));
+        master.args(["--tokens-required", "true", "--results-listen", "127.0.0.1:0"]);
+        master.stderr(log.try_clone().expect("a file can be shared"));
         let mut started = vec![master.spawn().expect("it starts")];
         let mut members = vec![member(&ready_line(&mut started[0], dir.path()))];
         let mut bootstrap = squall();

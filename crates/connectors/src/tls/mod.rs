@@ -11,6 +11,7 @@ mod options;
     feature = "nats",
     feature = "postgres",
     feature = "redis",
+    feature = "results",
     feature = "s3"
 ))]
 pub(crate) mod pem;

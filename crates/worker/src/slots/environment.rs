@@ -4,8 +4,12 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use squall_types::cluster::SecretPolicy;
+use squall_types::result::{AUTHORITY_VARIABLE, MASTERS_VARIABLE};
 
 use crate::config::WorkerConfig;
+
+/// Linux starts no process that has a variable of more than 128 KiB.
+const MAX_VARIABLE_BYTES: usize = 64 << 10;
 
 /// Returns the variables that a slot inherits, the secrets that it may read, the secret policy and the place of Java.
 pub(crate) fn environment(
@@ -27,6 +31,19 @@ pub(crate) fn environment(
     let json = serde_json::to_string(&policy).expect("the policy's paths are made from strings");
     passed.push((SecretPolicy::VARIABLE.to_owned(), json));
     passed
+}
+
+/// Returns the variables with which a slot's `result` sources reach the masters. They grant no access.
+pub(crate) fn cluster_environment(config: &WorkerConfig, masters: &[String]) -> Vec<(String, String)> {
+    let tls = config.tls_files();
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let mut variables = vec![(MASTERS_VARIABLE.to_owned(), format!("{scheme}://{}", masters.join(",")))];
+
+    // The slot's user may be unable to read the file. Without the authority, a source reports that it cannot connect.
+    let authority = tls.and_then(|files| std::fs::read_to_string(files.ca).ok());
+    let authority = authority.filter(|pem| pem.len() <= MAX_VARIABLE_BYTES && !pem.contains("PRIVATE KEY"));
+    variables.extend(authority.map(|pem| (AUTHORITY_VARIABLE.to_owned(), pem)));
+    variables
 }
 
 #[cfg(test)]

@@ -10,6 +10,6 @@ mod strays;
 mod supervisor;
 
 pub(crate) use attachments::linked_blobs;
-pub(crate) use environment::environment;
+pub(crate) use environment::{cluster_environment, environment};
 pub(crate) use program::check_platform;
 pub(crate) use supervisor::{Handle, Launch, SlotContext, adopt, start, start_error};

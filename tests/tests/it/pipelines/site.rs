@@ -34,6 +34,11 @@ impl Site {
     ///
     /// In the file, `POSTGRES` stands for a secret with the database's URL, and `BROKERS` for the broker's address.
     pub fn submit(&self, name: &str, text: &str, flags: &[&str]) {
+        self.try_submit(name, text, flags).unwrap();
+    }
+
+    /// Like [`submit`](Self::submit), but returns a refusal.
+    pub fn try_submit(&self, name: &str, text: &str, flags: &[&str]) -> Result<(), String> {
         let secret = self.cluster.folder().join("url");
         fs::write(&secret, self.postgres.url()).unwrap();
         let mut text = text.replace("POSTGRES", &format!("{{ file = {secret:?} }}"));
@@ -43,7 +48,7 @@ impl Site {
 
         let file = self.cluster.folder().join(format!("{name}.toml"));
         fs::write(&file, text).unwrap();
-        self.cluster.json(&[&["submit", file.to_str().unwrap()], flags].concat()).unwrap();
+        self.cluster.json(&[&["submit", file.to_str().unwrap()], flags].concat()).map(drop)
     }
 
     /// Waits until a topology runs on three workers, and returns its slots.

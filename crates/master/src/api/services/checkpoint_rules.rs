@@ -35,6 +35,8 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     if let Some(problem) = new.checkpoint_problem() {
         return Err(Fault::field("description", problem));
     }
+    super::cycles::check(state, name.as_str(), &new)?;
+
     let Some(old) = old else { return Ok(()) };
     keeps_store(name, old, &new, options)?;
     if !options.in_place && cannot_read(&new, old.shape().checked(), stored_format(state, name)) {

@@ -2,6 +2,7 @@
 
 mod bank;
 mod clients;
+mod source;
 mod subscriber;
 mod tokens;
 
@@ -56,6 +57,7 @@ fn masters(site: &Site) -> Vec<&Member> {
 }
 
 fn url(master: &Member) -> String {
+    assert!(!master.postgres.is_empty(), "psql would try the system's own server");
     format!("postgresql://reader@{}/squall", master.postgres)
 }
 
@@ -93,6 +95,16 @@ fn servers(master: &Member) -> Vec<i32> {
     String::from_utf8(found.stdout).unwrap().lines().map(|pid| pid.parse().unwrap()).collect()
 }
 
+/// Updates a pipeline, as soon as its previous update has finished.
+fn update(site: &Site, name: &str, text: &str, flags: &[&str]) {
+    let flags = [&["--update", "--keep-old", "0s"], flags].concat();
+    wait_for("the previous update", || match site.try_submit(name, text, &flags) {
+        Err(refusal) if refusal.contains("SQ5029") => Err(refusal),
+        other => Ok(other),
+    })
+    .unwrap();
+}
+
 fn start_shop(site: &Site) {
     site.postgres.psql(CUSTOMERS);
     site.submit("shop", SHOP, &[]);
@@ -113,5 +125,6 @@ async fn every_master_serves_results_through_failures_and_edits() {
     clients::grafanas_queries_are_answered(&site);
     clients::http_reads_keys_and_pages(&site);
     clients::refusals_leave_the_server_running(&site);
+    source::a_copy_has_every_value_and_survives_a_replacement(&site);
     bank::money_adds_up_through_kills_and_edits(&site).await;
 }

@@ -3,7 +3,7 @@
 use squall_test_servers::wait_for;
 use squall_tests::whole::Whole;
 
-use super::{CUSTOMERS, SHOP, curl, json, masters};
+use super::{CUSTOMERS, SHOP, curl, json, masters, url};
 use crate::pipelines::site::Site;
 
 #[tokio::test]
@@ -15,9 +15,8 @@ async fn a_token_reads_only_its_results() {
     let created = site.cluster.json(&["tokens", "create", "app", "--results", "shop.counts"]).unwrap();
     let token = created["token"].as_str().unwrap();
     let master = masters(&site)[0];
-    let psql = |password: &str, sql: &str| {
-        site.postgres.try_psql_at(&format!("postgresql://app:{password}@{}/squall", master.postgres), sql)
-    };
+    let psql =
+        |password: &str, sql: &str| site.postgres.try_psql_at(&format!("{}?password={password}", url(master)), sql);
     let get = |path: &str| json(curl(master, path).args(["-H", &format!("authorization: Bearer {token}")]));
 
     wait_for("the counts", || match psql(token, "SELECT sum(n) FROM shop.counts") {
