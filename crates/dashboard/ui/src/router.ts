@@ -54,6 +54,10 @@ export function topologyHref(name: string, tab = "", query?: Query): string {
   return href(["topologies", name, ...(tab ? [tab] : [])], query);
 }
 
+export function resultHref(pipeline: string, name: string): string {
+  return href(["results", pipeline, name]);
+}
+
 /** Returns the page about a subject such as `topology word-count`, if there is one. */
 export function subjectHref(subject: string): string | null {
   const [kind, name] = subject.split(" ");

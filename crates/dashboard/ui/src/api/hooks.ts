@@ -1,7 +1,7 @@
 // Hooks that load data for as long as a component is mounted and its browser tab is visible.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { apiUrl, request } from "./http";
+import { apiUrl, type Reader, request } from "./http";
 import { follow, type Handlers } from "./stream";
 import type { Definition, Failure, TopologyDetail } from "./types";
 
@@ -54,7 +54,7 @@ export function useStream(url: string | null, handlers: Handlers): Connection {
 }
 
 /** Fetches `url` repeatedly, or once without `intervalMs`. The last value stays available after a failure. */
-export function usePoll<T>(url: string, intervalMs?: number): { value?: T; failure?: Failure } {
+export function usePoll<T>(url: string, intervalMs?: number, read?: Reader<T>): { value?: T; failure?: Failure } {
   const [state, setState] = useState<{ url: string; value?: T; failure?: Failure }>({ url });
   const visible = useVisible();
   useLayoutEffect(() => {
@@ -62,7 +62,7 @@ export function usePoll<T>(url: string, intervalMs?: number): { value?: T; failu
     let stopped = false;
     const poll = async () => {
       if (stopped) return;
-      const { value, failure } = await request<T>("GET", url);
+      const { value, failure } = await request<T>("GET", url, undefined, { read });
       if (stopped) return;
       setState((old) => ({ url, failure, value: value ?? (old.url === url ? old.value : undefined) }));
       if (intervalMs || failure?.retry) setTimeout(poll, intervalMs ?? RETRY_MS);
@@ -71,7 +71,7 @@ export function usePoll<T>(url: string, intervalMs?: number): { value?: T; failu
     return () => {
       stopped = true;
     };
-  }, [url, intervalMs, visible]);
+  }, [url, intervalMs, read, visible]);
   return state.url === url ? state : {};
 }
 

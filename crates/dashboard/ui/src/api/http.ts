@@ -32,10 +32,15 @@ export function apiUrl(segments: string[], query?: Query): string {
   return `api/v1/${pathOf(segments, query)}`;
 }
 
-/** Parses a response. Bidirectional controls become visible escapes, because they would reorder the text after them. */
-export function parseJson<T>(json: string): T {
+/** Turns the bidirectional controls in JSON into visible escapes, because they would reorder the text after them. */
+export function escapeControls(json: string): string {
   const visible = (control: string): string => `\\\\u${control.charCodeAt(0).toString(16)}`;
-  return JSON.parse(json.replace(/[\u202a-\u202e\u2066-\u2069]/g, visible));
+  return json.replace(/[\u202a-\u202e\u2066-\u2069]/g, visible);
+}
+
+/** Parses a response for display. */
+export function parseJson<T>(json: string): T {
+  return JSON.parse(escapeControls(json));
 }
 
 /** Reads an error response, which may come from a proxy instead of Squall. */
@@ -60,12 +65,17 @@ export function requestInit(method: string, body?: unknown, token?: string): Req
   return { method, headers, body: JSON.stringify(body) };
 }
 
-interface RequestOptions {
+/** Reads the body of a successful response. */
+export type Reader<T> = (response: Response) => Promise<T>;
+
+interface RequestOptions<T> {
   /** Replaces the session's cookie. */
   token?: string;
   timeoutMs?: number;
   /** Leaves bidirectional controls as they are, for text that is sent back to the server. */
   verbatim?: boolean;
+  /** Replaces the parsing of the whole body as JSON. */
+  read?: Reader<T>;
 }
 
 /** Sends a request. Never rejects. */
@@ -73,12 +83,13 @@ export async function request<T>(
   method: string,
   url: string,
   body?: unknown,
-  options: RequestOptions = {},
+  options: RequestOptions<T> = {},
 ): Promise<Result<T>> {
-  const { token, timeoutMs = TIMEOUT_MS, verbatim } = options;
+  const { token, timeoutMs = TIMEOUT_MS, verbatim, read } = options;
   const parse = verbatim ? JSON.parse : parseJson<T>;
   try {
     const response = await fetch(url, { ...requestInit(method, body, token), signal: AbortSignal.timeout(timeoutMs) });
+    if (response.ok && read) return { value: await read(response) };
     if (response.ok) return { value: parse(response.status === 204 ? "null" : await response.text()) };
     const failure = await failureOf(response);
     if (!token) reportSignOut(failure);

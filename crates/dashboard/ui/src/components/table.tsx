@@ -48,13 +48,13 @@ export function Table<Row>({ label, columns, rows, rowKey, bounded }: TableProps
   const by = columns.find((column) => column.title === order?.title)?.sort;
   const sorted = by && order ? rows.toSorted((a, b) => order.sign * compare(by(a), by(b))) : rows;
 
-  const header = ({ title, kind, hint, sort }: Column<Row>) => {
+  const header = ({ title, kind, hint, sort }: Column<Row>, position: number) => {
     const sign = order?.title === title ? order.sign : 0;
     const first = kind === "number" ? -1 : 1;
     const cycle = () => setOrder(sign === -first ? null : { title, sign: sign ? -sign : first });
     const direction = sign > 0 ? "ascending" : "descending";
     return (
-      <th key={title} scope="col" class={kind} title={hint} aria-sort={sign ? direction : undefined}>
+      <th key={position} scope="col" class={kind} title={hint} aria-sort={sign ? direction : undefined}>
         {sort ? (
           <button type="button" onClick={cycle}>
             {title}
@@ -76,8 +76,8 @@ export function Table<Row>({ label, columns, rows, rowKey, bounded }: TableProps
         <tbody>
           {sorted.slice(0, limit).map((row, index) => (
             <tr key={rowKey ? rowKey(row) : index}>
-              {columns.map((column) => (
-                <td key={column.title} class={column.kind}>
+              {columns.map((column, position) => (
+                <td key={position} class={column.kind}>
                   {column.cell(row)}
                 </td>
               ))}

@@ -14,6 +14,8 @@ import { Masters } from "../pages/masters";
 import { Overview } from "../pages/overview";
 import { PipelineEditor } from "../pages/pipeline";
 import { Query } from "../pages/query";
+import { Results } from "../pages/results";
+import { ResultDetail } from "../pages/results/detail";
 import { Topology } from "../pages/topology";
 import { Workers } from "../pages/workers";
 import { editorToken, href, type Route, topologyHref, useRoute } from "../router";
@@ -91,6 +93,10 @@ function Page({ route, live }: { route: Route; live: Live }) {
   if (!cluster || only) return <Loading />;
   if (section === "") return <Overview cluster={cluster} query={route.query} />;
   if (section === "editor" && !local) return <PipelineEditor name={name} />;
+  if (section === "results" && name && tab) {
+    return <ResultDetail key={tab} pipeline={name} name={tab} now={cluster.at_ms} query={route.query} />;
+  }
+  if (section === "results" && !name) return <Results now={cluster.at_ms} query={route.query} />;
   if (section === "alerts") return <Alerts />;
   if (section === "workers" && !local) return <Workers cluster={cluster} query={route.query} />;
   if (section === "masters" && !local) return <Masters cluster={cluster} />;

@@ -13,6 +13,7 @@ import { type Destination, Palette } from "./palette";
 
 const SECTIONS = [
   { title: "Overview", path: "", icon: "overview" },
+  { title: "Results", path: "results", icon: "table" },
   { title: "Alerts", path: "alerts", icon: "warning" },
   { title: "Workers", path: "workers", icon: "workers" },
   { title: "Masters", path: "masters", icon: "masters" },
@@ -32,7 +33,7 @@ interface SidebarProps {
 
 function sectionsOf(session: Session) {
   if (session.mode !== "local") return SECTIONS;
-  return [...(editorToken() ? [QUERY] : []), ...SECTIONS.filter(({ path }) => path === "alerts")];
+  return [...(editorToken() ? [QUERY] : []), ...SECTIONS.filter(({ path }) => path === "results" || path === "alerts")];
 }
 
 function destinations({ session, cluster, topology }: SidebarProps): Destination[] {

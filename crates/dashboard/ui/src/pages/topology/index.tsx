@@ -11,6 +11,7 @@ import { Ago, HealthBadge, StateBadge } from "../../components/status";
 import { clock, plural } from "../../format";
 import { href, topologyHref } from "../../router";
 import { useCanOperate, useIsLocal } from "../../shell/session";
+import { ResultsTab } from "../results/list";
 import { CheckpointsTab } from "./checkpoints";
 import { Definition } from "./definition";
 import { Errors } from "./errors";
@@ -40,6 +41,7 @@ function tabsOf({ detail, tab, query }: TopologyProps, local: boolean): Tab[] {
   const everywhere = [
     { path: "", title: "Graph", content: <Summary detail={detail} query={query} /> },
     { path: "views", title: "Views", count: detail.views.length, content: <Views detail={detail} /> },
+    { path: "results", title: "Results", content: <ResultsTab detail={detail} /> },
     { path: "definition", title: "Definition", content: <Definition detail={detail} /> },
     { path: "metrics", title: "Metrics", content: <Metrics detail={detail} query={query} /> },
     { path: "errors", title: "Errors", count: detail.errors.length, content: <Errors detail={detail} query={query} /> },

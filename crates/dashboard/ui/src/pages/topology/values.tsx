@@ -7,7 +7,7 @@ import { valueText } from "../../format";
 /** Longer values are cut, so that a large tuple cannot stall the page. */
 const LONGEST = 500;
 
-function Value({ value }: { value: Json | undefined }) {
+export function Value({ value }: { value: Json | undefined }) {
   const text = valueText(value);
   if (value === null || value === undefined) return <i class="muted">null</i>;
   return <span class="value">{text.length > LONGEST ? `${text.slice(0, LONGEST)}…` : text}</span>;
