@@ -57,6 +57,8 @@ enum Suite {
     Cdc(Arguments),
     /// Measure the peak memory of the `postgres-cdc` source.
     CdcMemory(Arguments),
+    /// Compare reads and writes of a result with PostgreSQL, and measure its freshness.
+    Results(Arguments),
     /// Measure how long output pauses after a slot or a node dies.
     Recovery(Arguments),
 }
@@ -95,6 +97,7 @@ impl Options {
             Some(Suite::Python(it)) => ("python_speed", &it.args),
             Some(Suite::Cdc(it)) => ("postgres_cdc", &it.args),
             Some(Suite::CdcMemory(it)) => ("postgres_cdc_memory", &it.args),
+            Some(Suite::Results(it)) => ("results", &it.args),
             Some(Suite::Recovery(it)) => ("recovery_time", &it.args),
         }
     }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_daemon::certs::DaemonCertificate;
 use squall_daemon::http::Readiness;
 use squall_daemon::{Clock, Random, chain};
 use squall_proto::v1;
@@ -56,6 +57,7 @@ pub(crate) struct Parts {
     pub packages: Packages,
     pub cells: Arc<Cells>,
     pub keys: Keys,
+    pub certificate: Option<DaemonCertificate>,
     /// The user to run slots as. `None` means the daemon's user.
     pub user: Option<SlotUser>,
     pub limits: Option<Cgroups>,
@@ -353,7 +355,7 @@ impl Daemon {
     fn slot_context(&self, number: u16) -> SlotContext {
         let slots = &self.parts.config.slots;
         let mut environment = slots::environment(&self.parts.config, std::env::vars_os(), crate::java::HOME.as_deref());
-        environment.extend(slots::cluster_environment(&self.parts.config, &self.masters()));
+        environment.extend(slots::cluster_environment(&self.masters(), self.parts.certificate.as_ref()));
 
         SlotContext {
             number,

@@ -180,6 +180,7 @@ impl Node {
             limits,
             limits_error,
             keys: Keys::of(store.keys(), secured.certificate.clone()),
+            certificate: secured.certificate.clone(),
             store,
             metrics: metrics.clone(),
             readiness: readiness.clone(),

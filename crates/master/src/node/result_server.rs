@@ -27,7 +27,7 @@ use crate::core::Core;
 use crate::error::NodeError;
 use crate::health::issues::amber;
 use crate::pipelines::compiler::own_binary;
-use crate::results::{ARGUMENT, ChildSettings, Condition, FEED_SOCKET, SERVER_SOCKET, declared_results};
+use crate::results::{ARGUMENT, Chains, ChildSettings, Condition, FEED_SOCKET, SERVER_SOCKET, declared_results};
 
 /// The shortest time between two searches for a result.
 const SEARCH_EVERY: Duration = Duration::from_millis(200);
@@ -189,7 +189,10 @@ fn private_folder() -> io::Result<tempfile::TempDir> {
 
 async fn follow_conditions(core: &Core, gateway: &DashboardGateway) {
     loop {
-        let current = timeout(2 * CHECK_EVERY, conditions(gateway)).await.ok().flatten().unwrap_or_default();
+        let own = timeout(2 * CHECK_EVERY, conditions(gateway)).await.ok().flatten().unwrap_or_default();
+        let chains = Chains::of(&core.read());
+        let current = BTreeMap::from_iter(own.keys().map(|name| (name.clone(), chains.condition(name, &own))));
+
         core.results.conditions.send_if_modified(|known| std::mem::replace(known, current.clone()) != current);
         sleep(CHECK_EVERY).await;
     }

@@ -3,8 +3,10 @@
 //! The two talk gRPC over Unix sockets in a private folder. The master serves its feed on [`FEED_SOCKET`], and passes
 //! clients' calls on to [`SERVER_SOCKET`]. The child's standard input is the listener for PostgreSQL's protocol.
 
+mod chains;
 mod handle;
 mod protocol;
 
+pub(crate) use chains::Chains;
 pub(crate) use handle::{Condition, ResultServer, declared_results};
 pub use protocol::{ARGUMENT, ChildSettings, FEED_SOCKET, SERVER_SOCKET};

@@ -71,7 +71,7 @@ impl Door {
 
     pub async fn serve(&self, mut stream: TcpStream, address: SocketAddr) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+        socket2::SockRef::from(&stream).set_keepalive(true)?;
         let deadline = Instant::now() + TIMEOUT;
 
         loop {

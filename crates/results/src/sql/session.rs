@@ -263,7 +263,7 @@ impl Session {
 
 async fn in_time(limit: Duration, query: impl Future<Output = Result<Answer>>) -> Result<Answer> {
     tokio::time::timeout(limit, query).await.unwrap_or_else(|_| {
-        let next_step = "add a condition on the key, compute it in the pipeline, or raise `results.query_time`";
+        let next_step = "add a condition on the key, compute it in the pipeline, or raise `statement_timeout` or `results.query_time`";
         Err(Error::new(Kind::TimedOut, format!("the query has taken longer than {limit:?}"), next_step))
     })
 }

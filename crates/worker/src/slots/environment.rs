@@ -3,6 +3,9 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use squall_daemon::certs::DaemonCertificate;
 use squall_types::cluster::SecretPolicy;
 use squall_types::result::{AUTHORITY_VARIABLE, MASTERS_VARIABLE};
 
@@ -34,15 +37,23 @@ pub(crate) fn environment(
 }
 
 /// Returns the variables with which a slot's `result` sources reach the masters. They grant no access.
-pub(crate) fn cluster_environment(config: &WorkerConfig, masters: &[String]) -> Vec<(String, String)> {
-    let tls = config.tls_files();
-    let scheme = if tls.is_some() { "https" } else { "http" };
+pub(crate) fn cluster_environment(
+    masters: &[String],
+    certificate: Option<&DaemonCertificate>,
+) -> Vec<(String, String)> {
+    let scheme = if certificate.is_some() { "https" } else { "http" };
     let mut variables = vec![(MASTERS_VARIABLE.to_owned(), format!("{scheme}://{}", masters.join(",")))];
 
-    // The slot's user may be unable to read the file. Without the authority, a source reports that it cannot connect.
-    let authority = tls.and_then(|files| std::fs::read_to_string(files.ca).ok());
-    let authority = authority.filter(|pem| pem.len() <= MAX_VARIABLE_BYTES && !pem.contains("PRIVATE KEY"));
-    variables.extend(authority.map(|pem| (AUTHORITY_VARIABLE.to_owned(), pem)));
+    // The slot's user may be unable to read the authority's file.
+    let mut pem = String::new();
+    for authority in certificate.into_iter().flat_map(DaemonCertificate::authorities) {
+        pem += "-----BEGIN CERTIFICATE-----\n";
+        STANDARD.encode_string(authority, &mut pem);
+        pem += "\n-----END CERTIFICATE-----\n";
+    }
+    if (1..=MAX_VARIABLE_BYTES).contains(&pem.len()) {
+        variables.push((AUTHORITY_VARIABLE.to_owned(), pem));
+    }
     variables
 }
 

@@ -15,9 +15,11 @@ use squall_types::topology::{Checked, Component};
 use super::read;
 use super::upgrade::UpgradeOptions;
 use crate::api::fault::{Answer, Fault};
+use crate::results::Chains;
 
 /// The error code for an update that would not find the topology's checkpoints.
 pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
+const RESULT_CYCLE: Code = Code::new(7213);
 
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
 pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: UpgradeOptions) -> Answer<()> {
@@ -35,7 +37,7 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     if let Some(problem) = new.checkpoint_problem() {
         return Err(Fault::field("description", problem));
     }
-    super::cycles::check(state, name.as_str(), &new)?;
+    refuse_cycle(state, name.as_str(), &new)?;
 
     let Some(old) = old else { return Ok(()) };
     keeps_store(name, old, &new, options)?;
@@ -52,6 +54,16 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
         squall_control::takes_over(name, old.shape().checked(), &new, state.level())?;
     }
     Ok(())
+}
+
+/// Refuses a pipeline that would read its own results through other pipelines.
+fn refuse_cycle(state: &State, name: &str, new: &Checked) -> Answer<()> {
+    let mut chains = Chains::of(state);
+    chains.set(name, new);
+
+    let Some(cycle) = chains.cycle(name) else { return Ok(()) };
+    let cause = format!("pipelines would read each other's results in a cycle: {}", cycle.join(" reads "));
+    Err(Fault::new(tonic::Code::FailedPrecondition, RESULT_CYCLE, cause, "remove one of these `result` sources"))
 }
 
 /// Returns the format of a topology's latest checkpoint, if it has large files.

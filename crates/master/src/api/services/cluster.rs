@@ -270,7 +270,11 @@ impl Cluster for ClusterService {
             return Err(Fault::field("results", format!("a token has from 1 to {} results", Scope::MAX_NAMES)).into());
         }
         if let Some(name) = results.iter().find(|name| !Scope::is_valid_name(name)) {
-            return Err(Fault::field("results", format!("{name:?} is not PIPELINE.RESULT or PIPELINE.*")).into());
+            let cause = format!("{name:?} is not the name of a result");
+            let next_step = "write PIPELINE.RESULT, or PIPELINE.* for all results of a pipeline";
+            return Err(
+                Fault::new(tonic::Code::InvalidArgument, squall_types::codes::BAD_REQUEST, cause, next_step).into()
+            );
         }
 
         let create = |token| RegistryCommand::CreateResultToken(token, results).into();

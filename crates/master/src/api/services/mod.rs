@@ -6,7 +6,6 @@ pub(crate) mod checkpoints;
 mod chunks;
 pub(crate) mod cluster;
 mod costs;
-mod cycles;
 mod dry_run;
 mod edits;
 mod enabling;

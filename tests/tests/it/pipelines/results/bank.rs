@@ -168,6 +168,14 @@ pub async fn money_adds_up_through_kills_and_edits(site: &Site) {
     let refusal = site.try_submit("branches", &cyclic, &["--update"]).unwrap_err();
     assert!(refusal.contains("branches reads regions reads branches"), "{refusal}");
 
+    let renamed = site.cluster.folder().join("renamed.toml");
+    std::fs::write(&renamed, format!("{BRANCHES}name = 'sums'")).unwrap();
+    let plan = site.cluster.squall(&["apply", renamed.to_str().unwrap(), "--dry-run"]);
+    assert!(
+        format!("{plan:?}").contains("branches.totals; these pipelines read results of branches: regions"),
+        "{plan:?}"
+    );
+
     // The last master answers without a quorum.
     site.cluster.kill(&masters[0].name);
     site.cluster.kill(&masters[1].name);

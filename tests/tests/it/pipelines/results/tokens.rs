@@ -10,7 +10,8 @@ use crate::pipelines::site::Site;
 async fn a_token_reads_only_its_results() {
     let site = Site::new(Whole::guarded());
     site.postgres.psql(CUSTOMERS);
-    site.submit("shop", SHOP, &[]);
+    site.cluster.set_secret("database", "shop", &site.postgres.url());
+    site.submit("shop", &SHOP.replace("POSTGRES", "{ secret = 'database' }"), &[]);
 
     let created = site.cluster.json(&["tokens", "create", "app", "--results", "shop.counts"]).unwrap();
     let token = created["token"].as_str().unwrap();
@@ -43,4 +44,49 @@ async fn a_token_reads_only_its_results() {
 
     site.cluster.json(&["tokens", "revoke", created["id"].as_str().unwrap()]).unwrap();
     wait_for("the revocation", || psql(token, "SELECT 1").map_or(Ok(()), Err));
+}
+
+const NUMBERS: &str = r#"
+name = "numbers"
+
+[source.numbers]
+type = "generator"
+rate = 50
+fields.n = { type = "int", min = 1, max = 3 }
+
+[bolt.counts]
+sql = "SELECT n, count(*) AS seen FROM numbers GROUP BY n"
+
+[result.counts]
+"#;
+
+const READER: &str = r#"
+name = "reader"
+
+[source.copy]
+type = "result"
+result = "numbers.counts"
+token = { secret = "numbers" }
+fields = { n = "int" }
+key = ["n"]
+
+[result.copy]
+"#;
+
+#[tokio::test]
+async fn a_source_reads_its_own_cluster_over_tls() {
+    let cluster = Whole::secured_in_one();
+    let created = cluster.json(&["tokens", "create", "reader", "--results", "numbers.*"]).unwrap();
+    cluster.set_secret("numbers", "reader", created["token"].as_str().unwrap());
+
+    for text in [NUMBERS, READER] {
+        let file = cluster.folder().join("pipeline.toml");
+        std::fs::write(&file, text).unwrap();
+        cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    }
+
+    wait_for("the copy", || match cluster.json(&["sql", "--cluster", "SELECT sum(n) AS n FROM reader.copy"]) {
+        Ok(row) if row["n"] == 6 => Ok(()),
+        other => Err(format!("{other:?}\n{}", cluster.text(&["status"]))),
+    });
 }

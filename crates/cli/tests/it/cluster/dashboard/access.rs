@@ -40,7 +40,9 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
     for (path, operations) in description["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys().filter(|method| *method != "delete") {
             let path = path.replace("{name}", "trending").replace("{view}", "top");
-            let response = stranger.request(&method.to_uppercase(), &path, r#"{"token":"x"}"#);
+            let path = path.replace("{pipeline}", "trending").replace("{result}", "top");
+            let body = if path == "/results/query" { r#"{"sql":"SELECT 1"}"# } else { r#"{"token":"x"}"# };
+            let response = stranger.request(&method.to_uppercase(), &path, body);
             let failure = if response.status == 200 { response.failure() } else { response.json(401) };
             assert_eq!(failure["status"], 401, "{method} {path}: {failure}");
         }
