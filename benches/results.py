@@ -102,7 +102,10 @@ def freshness(node: Node, seconds: int) -> list[float]:
 
 
 def latencies(name: str, values: list[float]) -> list[str]:
-    return [name, *(figure(it) for it in [statistics.median(values), statistics.quantiles(values, n=100)[98], max(values)])]
+    return [
+        name,
+        *(figure(it) for it in [statistics.median(values), statistics.quantiles(values, n=100)[98], max(values)]),
+    ]
 
 
 def measure_reads(squall: Path, server: Server, keys: int, rounds: int) -> tuple[Comparison, list[list[str]]]:

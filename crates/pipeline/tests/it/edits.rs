@@ -2,6 +2,7 @@
 
 mod facts;
 mod rebuilds;
+mod results;
 mod starts;
 
 use std::collections::BTreeMap;

@@ -10,7 +10,6 @@ use squall_types::duration;
 /// Arguments of `squall serve`.
 #[derive(clap::Args)]
 #[command(after_help = "The server connects to the masters like any command, and needs the operate role.")]
-#[cfg_attr(not(feature = "results"), expect(dead_code, reason = "the command only explains that it is missing"))]
 pub struct ServeArgs {
     /// Address for PostgreSQL's protocol
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7432")]

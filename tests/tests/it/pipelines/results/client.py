@@ -6,17 +6,17 @@ import sys
 
 import psycopg
 
-SINCE = datetime.datetime(2024, 1, 1, 0, 0, 3, tzinfo=datetime.timezone.utc)
+SINCE = datetime.datetime(2024, 1, 1, 0, 0, 3, tzinfo=datetime.UTC)
+TOTALS = """
+SELECT vip, count(*) AS n, sum(credit) AS credit FROM shop.customers
+WHERE since > %s AND credit >= %s AND score < %s GROUP BY vip ORDER BY vip LIMIT %s
+"""
 STATEMENTS = [
     ("SELECT * FROM shop.customers WHERE id = %s", lambda run: [run]),
     ("SELECT name FROM shop.customers WHERE id = %s", lambda run: [None if run % 2 else 2**40]),
     ("SELECT id FROM shop.customers WHERE name = %s", lambda run: [f"O'Neil \\ é {run}"]),
     ("SELECT id FROM shop.customers WHERE id = ANY(%s) ORDER BY id", lambda run: [[run, run + 10]]),
-    (
-        "SELECT vip, count(*) AS n, sum(credit) AS credit FROM shop.customers"
-        " WHERE since > %s AND credit >= %s AND score < %s GROUP BY vip ORDER BY vip LIMIT %s",
-        lambda run: [SINCE, decimal.Decimal(run) / 4, 1000.5, run],
-    ),
+    (TOTALS, lambda run: [SINCE, decimal.Decimal(run) / 4, 1000.5, run]),
 ]
 
 with psycopg.connect(sys.argv[1]) as connection:

@@ -41,7 +41,7 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
         for method in operations.as_object().unwrap().keys().filter(|method| *method != "delete") {
             let path = path.replace("{name}", "trending").replace("{view}", "top");
             let path = path.replace("{pipeline}", "trending").replace("{result}", "top");
-            let body = if path == "/results/query" { r#"{"sql":"SELECT 1"}"# } else { r#"{"token":"x"}"# };
+            let body = if path.ends_with("/results/query") { r#"{"sql":"SELECT 1"}"# } else { r#"{"token":"x"}"# };
             let response = stranger.request(&method.to_uppercase(), &path, body);
             let failure = if response.status == 200 { response.failure() } else { response.json(401) };
             assert_eq!(failure["status"], 401, "{method} {path}: {failure}");
