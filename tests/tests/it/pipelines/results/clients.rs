@@ -125,7 +125,7 @@ pub fn refusals_leave_the_server_running(site: &Site) {
         (&format!("SELECT '{}'", "x".repeat(200_000)), "SQ7206"),
     ] {
         let refusal = psql(site, master, sql).unwrap_err();
-        assert!(refusal.contains(expected), "{:.60}: {refusal:.600}", sql);
+        assert!(refusal.contains(expected), "{sql:.60}: {refusal:.600}");
     }
 
     assert_eq!(psql(site, master, "SELECT sum(n) FROM shop.counts").unwrap(), "3000");
