@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use squall::{OnError, Value};
 
-use crate::{BatchFunction, Corrections};
+use crate::{BatchFunction, Corrections, StoppedClock};
 
 /// The run-time settings of a query. Start from the default and set fields.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +38,9 @@ pub struct QueryOptions {
     /// In a topology with checkpoints: whether aggregates and Top N may emit their changes only once for each checkpoint.
     /// That is faster, and delays no reader behind [`add_delivery`](crate::add_delivery). It has no effect with `ttl`.
     pub emits_at_checkpoints: bool,
+    /// For a query that [follows the clock](squall_sql::Environment::follow_clock): replaces the machine's clock. The
+    /// query's state must then not be restored by a run without it.
+    pub stopped_clock: Option<StoppedClock>,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
     /// The functions that the query may call in batches.

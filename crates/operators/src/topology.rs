@@ -15,6 +15,7 @@ use crate::aggregate::{AggregateBolt, Partial, PartialBolt, describe_result};
 use crate::builtin::add;
 use crate::call::CallBolt;
 use crate::changes::{self, CHANGES, Constants, CurrentBolt, MapChanges, OverBolt, PairBolt, TemporalBolt};
+use crate::clock::{ClockBolt, DropPastBolt};
 use crate::combine::CombineBolt;
 use crate::join::{AppendJoinBolt, JoinBolt};
 use crate::keyed::limit_lead;
@@ -224,6 +225,10 @@ impl Instance<'_> {
             Operator::Pair(it) => add::<PairBolt>(builder, id, planned(setup, it)),
             Operator::Current(it) => add::<CurrentBolt>(builder, id, planned(setup, it.0)),
             Operator::Temporal(it) => add::<TemporalBolt>(builder, id, planned(setup, it)),
+            Operator::Clock(it) => add::<ClockBolt>(builder, id, planned(setup, (it, self.options.stopped_clock))),
+            Operator::DropPast(it) => {
+                add::<DropPastBolt>(builder, id, planned(setup, (it, self.options.stopped_clock)))
+            }
             Operator::Over(it) => add::<OverBolt>(builder, id, planned(setup, it)),
             Operator::Combine(it) => add::<CombineBolt>(builder, id, planned(setup, (it, self.corrections()))),
             Operator::Window(it) => {

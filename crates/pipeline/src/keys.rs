@@ -42,6 +42,44 @@ pub(crate) struct TopKeys {
     /// The revision of SQL's rules. Defaults to that of the pipeline's state, or else to the latest.
     #[schemars(range(min = 1, max = Revision::LATEST.number()))]
     pub sql_revision: Option<u32>,
+    /// The system whose results the queries give where systems differ. Defaults to `"squall"`.
+    pub dialect: Option<Dialect>,
+}
+
+/// A [dialect](squall_sql::Dialect) of SQL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub(crate) enum Dialect {
+    #[default]
+    Squall,
+    RisingWave,
+}
+
+impl Dialect {
+    pub const ALL: [Self; 2] = [Self::Squall, Self::RisingWave];
+
+    /// Returns the value of the key `dialect`. Checkpoints store a hash of it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Squall => "squall",
+            Self::RisingWave => "risingwave",
+        }
+    }
+
+    /// Returns the default of a bolt's `follow_clock`.
+    pub fn follows_clock(self) -> bool {
+        self == Self::RisingWave
+    }
+}
+
+impl From<Dialect> for squall_sql::Dialect {
+    fn from(dialect: Dialect) -> Self {
+        match dialect {
+            Dialect::Squall => Self::Squall,
+            Dialect::RisingWave => Self::RisingWave,
+        }
+    }
 }
 
 /// The way in which a cluster places and updates the pipeline.
@@ -217,6 +255,9 @@ pub(crate) struct SqlKeys {
     pub event_time: Option<EventTimeKeys>,
     /// The longest time for which a window or join remembers what idleness has closed. Defaults to `"24h"`.
     pub keep_closed: Option<Period>,
+    /// Makes `now()` the current time, so that rows enter and leave the result of `WHERE` as time passes.
+    #[expect(dead_code, reason = "it is read from the document before the sources are checked")]
+    pub follow_clock: Option<bool>,
 }
 
 /// The input of a bolt that is not a query.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use squall::{Checkpoints, Column};
 use squall_connectors::facts::{SinkFacts, SourceFacts};
 use squall_operators::{Operator, ResultInput};
-use squall_sql::{Notes, Query, Revision, StreamSchema};
+use squall_sql::{Notes, Query, Revision, StreamSchema, physical};
 use squall_types::result::Layout;
 
 use crate::connectors::{AnySink, AnySource, AnyTable};
@@ -157,6 +157,12 @@ impl Component {
     /// Returns `true` for a query whose `ORDER BY` has no effect.
     pub fn ignores_order(&self) -> bool {
         matches!(&self.kind, Kind::Query { query, .. } if query.ignores_order())
+    }
+
+    /// Returns `true` for a query whose rows enter or leave as time passes.
+    pub fn follows_clock(&self) -> bool {
+        let Kind::Query { query, .. } = &self.kind else { return false };
+        query.lowered().nodes.iter().any(|node| matches!(node.operator, physical::Operator::Clock(_)))
     }
 
     /// Returns the component's own `event_time`.

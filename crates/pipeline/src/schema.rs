@@ -35,6 +35,7 @@ pub fn schema() -> Value {
             "input": rows("The rows of each source and table."),
             "expect": rows("The expected rows of each sink or stream."),
             "now": { "description": "The time at which the simulated clock starts." },
+            "until": { "description": "The time to which queries with `follow_clock` advance after the input." },
         },
         "required": ["expect"],
         "additionalProperties": false,

@@ -1,10 +1,13 @@
 //! Finds the parts of a valid pipeline that may not do what their author expects.
 
-use squall_sql::physical::Operator;
+use squall_sql::physical::{Operator, Window};
 
 use crate::check::templates;
 use crate::model::{Component, Kind, Pipeline};
 use crate::plan::Retractions;
+
+/// One day in microseconds.
+const DAY: i64 = 86_400_000_000;
 
 /// Returns the warnings that `squall check` and `squall run` print.
 pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> {
@@ -15,6 +18,9 @@ pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> 
         warnings.extend(ignored_order(component));
         warnings.extend(stalled_producer(pipeline, retractions, component));
         warnings.extend(partial_ttl(component));
+        warnings.extend(open_windows(component));
+        warnings.extend(daily_window(component));
+        warnings.extend(ending_clock(component));
 
         let of_sql = pipeline.notes.get(&component.id).into_iter().flat_map(squall_sql::Notes::warnings);
         warnings.extend(of_sql.map(|warning| format!("in `{}`, {warning}", component.id)));
@@ -61,5 +67,41 @@ fn partial_ttl(component: &Component) -> Option<String> {
             ", which keeps each row until its input removes it"
         };
         Some(format!("`ttl` does not apply to a {operator} in `{}`{advice}", component.id))
+    })
+}
+
+fn open_windows(component: &Component) -> Option<String> {
+    let Kind::Query { query, keys, .. } = &component.kind else { return None };
+    if !query.has_open_windows() || keys.ttl.is_some() || component.is_bounded || !query.lowered().can_expire() {
+        return None;
+    }
+
+    Some(format!(
+        "the windows of `{}` never close, because its input has no event time, so its state grows; set `ttl` on the bolt",
+        component.id
+    ))
+}
+
+/// Warns of a window that shows nothing for a day or more.
+fn daily_window(component: &Component) -> Option<String> {
+    let Kind::Query { query, .. } = &component.kind else { return None };
+
+    let is_daily = query.lowered().nodes.iter().any(|node| match &node.operator {
+        Operator::Window(aggregate) => matches!(aggregate.window, Window::Fixed(window) if window.slide >= DAY),
+        _ => false,
+    });
+    if !is_daily || component.is_bounded {
+        return None;
+    }
+
+    Some(format!(
+        "`{}` emits each window only when it ends; for results that update as rows arrive, GROUP BY date_bin(...) instead",
+        component.id
+    ))
+}
+
+fn ending_clock(component: &Component) -> Option<String> {
+    (component.follows_clock() && component.is_bounded).then(|| {
+        format!("`{}` follows the clock only until its input ends, so no row enters or leaves after that", component.id)
     })
 }

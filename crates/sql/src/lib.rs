@@ -1,6 +1,7 @@
 //! Typed SQL expressions and query plans.
 
 mod aggregate;
+mod dialect;
 mod error;
 mod expr;
 mod functions;
@@ -11,6 +12,7 @@ mod shadowing;
 mod syntax;
 mod visit;
 
+pub use dialect::Dialect;
 pub use error::{EvalError, SqlError};
 pub use expr::call::function_names;
 #[doc(hidden)]
@@ -20,6 +22,6 @@ pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};
 #[doc(hidden)]
 pub use plan::physical;
-pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_proctime};
+pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_arrival_time, uses_proctime};
 pub use revision::{Notes, Revision};
 pub use sqlparser;

@@ -135,7 +135,7 @@ pub enum Obstacle {
     #[error("`{name}` has written a change log that the new result may not continue")]
     Log { name: String },
     #[error(
-        "`{name}` has appended windows or other rows that wait for event time, and the edit may change when they are due"
+        "`{name}` has appended windows or other rows that wait for their time, and the edit may change when they are due"
     )]
     Windows { name: String },
 }

@@ -1,6 +1,7 @@
 //! Integration tests for queries and `dedupe`.
 
 mod alert;
+mod clock;
 mod combining;
 mod common;
 mod dedupe;

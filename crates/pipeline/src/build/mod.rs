@@ -10,9 +10,11 @@ mod upserts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, Checkpoints, LATE_SETTING, SourceSettings, TopologyBuilder};
+use squall::{BoltDeclarer, Checkpoints, LATE_SETTING, SourceSettings, Timestamp, TopologyBuilder};
 use squall_connectors::registry::OptionError;
-use squall_operators::{Added, CHANGES, COMPLETE, Delivery, QueryOptions, add_delivery, add_operator, add_plan};
+use squall_operators::{
+    Added, CHANGES, COMPLETE, Delivery, QueryOptions, StoppedClock, add_delivery, add_operator, add_plan,
+};
 
 use crate::codes;
 use crate::connectors::AnySource;
@@ -110,7 +112,7 @@ impl Pipeline {
         problems.into_error(&self.quotable)
     }
 
-    /// Builds the topology. The result depends only on the file and the arguments.
+    /// Builds the topology. Its description depends only on the file and the arguments.
     pub(crate) fn build(&self, cores: u32, target: Target<'_>) -> Result<TopologyBuilder, InvalidFile> {
         let run = match target {
             Target::Local => Run::Transient,
@@ -126,6 +128,7 @@ impl Pipeline {
             parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
+            began: Timestamp::now(),
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| target.takes_checkpoints()) {
             // A local run must not touch the bucket of the same file's topology on a cluster.
@@ -170,6 +173,8 @@ struct Builder<'a> {
     topology: TopologyBuilder,
     /// For each stream of the file, the runtime's components and streams that make it up.
     streams: BTreeMap<String, Vec<(String, String)>>,
+    /// The time at which the topology was built.
+    began: Timestamp,
 }
 
 impl Builder<'_> {
@@ -202,6 +207,7 @@ impl Builder<'_> {
                 options.ttl = keys.ttl.map(|it| it.0);
                 options.keep_closed = keys.keep_closed.map(|it| it.0);
                 options.corrections = query.corrections;
+                options.stopped_clock = self.stopped_clock();
                 // Changes leave a pipeline's queries only through a delivery.
                 options.emits_at_checkpoints = true;
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
@@ -285,6 +291,17 @@ impl Builder<'_> {
             _ => false,
         };
         matches!(self.target, Target::Test(_) | Target::Backtest) || !self.pipeline.components.iter().any(is_live)
+    }
+
+    /// Returns the clock of a run over recorded data that saves no state. All its rows are compared with one time.
+    fn stopped_clock(&self) -> Option<StoppedClock> {
+        match self.target {
+            Target::Test(fixture) => Some(fixture.clock(&self.pipeline.streams)),
+            Target::Local | Target::Served | Target::Backtest if self.reads_recorded_data() => {
+                Some(StoppedClock::at(self.began))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the number of executors and of tasks.

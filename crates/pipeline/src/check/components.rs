@@ -269,7 +269,14 @@ impl Checker<'_> {
         let node = &it.entry.node;
         let keys = self.reader.read::<SqlKeys>(node, &other_keys(&[schema_of::<CommonKeys>()]));
         let sql = node.get("sql").filter(|_| self.can_read_inputs(it))?;
-        let planned = squall_sql::plan(sql.as_text()?, &self.catalog).map_err(|errors| {
+        let text = sql.as_text()?;
+
+        let follows_clock = self.follows_clock(it);
+        self.catalog.env.follow_clock(follows_clock);
+        let planned = squall_sql::plan(text, &self.catalog);
+        self.catalog.env.follow_clock(false);
+
+        let planned = planned.map_err(|errors| {
             errors.iter().for_each(|error| report_sql(error, sql, self.text, &mut self.reader.problems));
         });
         let query = planned.ok()?;

@@ -18,6 +18,7 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize as _;
 use squall_sql::{Catalog, Notes, Revision};
 
 use self::graph::{Declared, Section};
@@ -26,7 +27,7 @@ use crate::document::params::Params;
 use crate::document::{self, Entry, Item, Node};
 use crate::files::Readable;
 use crate::fixtures;
-use crate::keys::TopKeys;
+use crate::keys::{Dialect, TopKeys};
 use crate::model::{Component, Original, Pipeline, Table};
 use crate::options::Reader;
 use crate::problem::{InvalidFile, Problems, Quotable};
@@ -66,6 +67,7 @@ struct Checker<'a> {
     catalog: Catalog,
     /// The streams that are read by a query that calls `proctime()`.
     need_arrival: BTreeSet<String>,
+    dialect: Dialect,
     /// The valid bolts so far.
     bolts: BTreeSet<String>,
     /// The valid components so far that have an input which does not end.
@@ -254,6 +256,7 @@ impl<'a> Checker<'a> {
             reader: Reader { problems, ..Reader::default() },
             catalog,
             need_arrival: BTreeSet::new(),
+            dialect: Dialect::default(),
             bolts: BTreeSet::new(),
             unbounded: BTreeSet::new(),
             notes: BTreeMap::new(),
@@ -289,6 +292,10 @@ impl<'a> Checker<'a> {
 
     /// Returns the valid components and tables, and the names of all, valid or not.
     fn components(&mut self, root: &Node) -> (Vec<Component>, Vec<Table>, BTreeSet<String>) {
+        // `top_level` reports an invalid name.
+        self.dialect = root.get("dialect").and_then(|node| Dialect::deserialize(node).ok()).unwrap_or_default();
+        self.catalog.env.set_dialect(self.dialect.into());
+
         let declared = self.declare(root);
         let calls_proctime = |it: &&Declared<'_>| {
             let is_read = |other: &&Declared<'_>| it.inputs().iter().any(|(name, _)| name == other.id());
@@ -300,7 +307,7 @@ impl<'a> Checker<'a> {
                 .node
                 .get("sql")
                 .and_then(Node::as_text)
-                .is_some_and(|sql| squall_sql::uses_proctime(sql, &is_column))
+                .is_some_and(|sql| squall_sql::uses_arrival_time(sql, &is_column, self.follows_clock(it)))
         };
         let inputs = declared.iter().filter(calls_proctime).flat_map(Declared::inputs);
         self.need_arrival = inputs.map(|(name, _)| name.clone()).collect();
@@ -318,6 +325,12 @@ impl<'a> Checker<'a> {
         result::check(&components, root, &mut self.reader.problems);
         event_time::check(&components, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
+    }
+
+    /// Returns `true` if `now()` is the current time in a bolt's query.
+    fn follows_clock(&self, bolt: &Declared<'_>) -> bool {
+        let chosen = bolt.entry.node.get("follow_clock").and_then(|node| bool::deserialize(node).ok());
+        chosen.unwrap_or(self.dialect.follows_clock())
     }
 
     fn declare<'n>(&mut self, root: &'n Node) -> Vec<Declared<'n>> {

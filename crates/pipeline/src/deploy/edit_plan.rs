@@ -102,6 +102,7 @@ impl Pipeline {
             _ => operators(bolt).any(|operator| match operator {
                 Operator::Over(_) => !times.is_empty(),
                 Operator::TopN(_) => node.windows.is_empty(),
+                Operator::Clock(filter) => !filter.removes_rows(),
                 other => matches!(other, Operator::Join(_) | Operator::Temporal(_)),
             }),
         };
@@ -126,12 +127,29 @@ impl Pipeline {
             (_, "pattern" | "dedupe") if inputs().all(|it| it.event_time.is_none()) => Some("processing time"),
             _ => operators(component).find_map(|operator| match operator {
                 Operator::Watermark => Some("the current watermark"),
+                // The old version has sent only some of the rows that were due at its last checkpoint, and a muted reader
+                // would never get the others.
+                Operator::Clock(_) if self.reaches_as_appended_rows(component) => {
+                    Some("`follow_clock` to delay the rows of a sink or an alert")
+                }
                 Operator::Current(_) | Operator::Temporal(_) if inputs().any(squall_sql::StreamSchema::is_updating) => {
                     Some("a temporal join against an updating result")
                 }
                 _ => None,
             }),
         }
+    }
+
+    /// Returns `true` if a sink or an alert after a bolt reads rows that only append.
+    fn reaches_as_appended_rows(&self, bolt: &Component) -> bool {
+        self.components.iter().any(|reader| {
+            let is_output = reader.sink_facts().is_some() || reader.type_name == "alert";
+            let appends = reader.inputs.iter().any(|input| !self.streams[input].is_updating());
+            is_output
+                && appends
+                && !self.schema_of(bolt).is_updating()
+                && self.upstream(reader).any(|it| it.id == bolt.id)
+        })
     }
 
     /// Returns the options of a component, table or function.

@@ -19,6 +19,7 @@ use super::summary::{PLACEMENT, SECTIONS};
 use crate::document::params::sql_texts;
 use crate::document::write::inline;
 use crate::document::{Item, Node};
+use crate::keys::Dialect;
 use crate::model::{Component, Kind, Pipeline, owner};
 use crate::options::role_of;
 use crate::scripts;
@@ -90,6 +91,9 @@ impl Pipeline {
         if self.is_revised(component) {
             add(&mut hash, "revision 2");
         }
+        if !texts.is_empty() {
+            self.hash_dialect(&mut hash);
+        }
 
         let mut functions: Vec<_> = self.root.section("function").iter().map(|function| &function.key).collect();
         functions.retain(|name| texts.iter().any(|sql| has_word(&sql.to_lowercase(), &name.to_lowercase())));
@@ -133,7 +137,15 @@ impl Pipeline {
         for line in &lines {
             add(&mut hash, line);
         }
+        self.hash_dialect(&mut hash);
         format!("{:016x}", hash.digest())
+    }
+
+    /// Adds the dialect, unless it is that of the releases which had none.
+    fn hash_dialect(&self, hash: &mut Xxh3) {
+        if let Some(dialect) = self.top.dialect.filter(|dialect| *dialect != Dialect::Squall) {
+            add(hash, &format!("dialect {}", dialect.name()));
+        }
     }
 
     /// Adds the values of the parameters that these SQL `texts` use, except for secrets.

@@ -108,14 +108,29 @@ impl<'a> Translator<'a> {
                 return self.root.refuse(&bolt.name.span, message, "split the file into several pipelines");
             }
             self.add_bolt(&bolt.name, &sql);
+
+            // The check of the queries needs this key before the script's own settings are applied.
+            if let Some(follows) = self.chosen_clock(bolt).filter(|_| calls_clock(&sql.text)) {
+                self.set_bolt_key(&bolt.name, "follow_clock", follows);
+            }
         }
+    }
+
+    /// Returns a bolt's `follow_clock`, if the script sets it for that bolt or for all.
+    fn chosen_clock(&self, bolt: &Bolt<'_>) -> Option<bool> {
+        let own = format!("squall.bolt.{}.follow_clock", bolt.name.text);
+        let setting = self.script.settings.iter().rfind(|setting| setting.key.text == own);
+
+        setting.and_then(|setting| setting.value.text.parse().ok()).or(self.settings.follows_clock)
     }
 
     /// Returns a bolt's query after a `WITH` that defines its computed columns and inlined views.
     ///
     /// Each definition hides the source with the same name, so the user's text needs no change.
     fn query(&self, bolt: &Bolt<'_>) -> Sql {
-        let reads_clock = calls_clock(&bolt.query.text) || bolt.inlined.iter().any(|it| calls_clock(&it.query.text));
+        let follows_clock = self.chosen_clock(bolt).unwrap_or(self.settings.dialect.follows_clock());
+        let reads_arrival = |query: &Sql| squall_sql::uses_arrival_time(&query.text, &|_| false, follows_clock);
+        let reads_clock = reads_arrival(bolt.query) || bolt.inlined.iter().any(|view| reads_arrival(&view.query));
 
         let mut definitions = Vec::new();
         for (name, source) in self.sources.iter().filter(|(name, _)| bolt.tables.contains(**name)) {

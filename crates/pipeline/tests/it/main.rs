@@ -7,6 +7,7 @@ mod agreement;
 mod backtest;
 mod changes;
 mod check;
+mod clock;
 mod deploy;
 mod docs;
 mod edits;

@@ -201,6 +201,9 @@ impl Binder<'_> {
         if name == "array" {
             return unsupported("ARRAY(...)", ident.span).help("write ARRAY[...], or (SELECT array_agg(...) ...)");
         }
+        if CLOCKS.contains(&name) && self.env.functions.follows_clock {
+            return misplaced_clock(ident.span);
+        }
         if CLOCKS.contains(&name) {
             return unsupported(&format!("`{name}`"), ident.span).help(
                 "a query must give the same result when rows are replayed; use a column, such as the event time",
@@ -262,6 +265,14 @@ impl Binder<'_> {
         };
         self.built_in(name, &args, span)
     }
+}
+
+/// Refuses a use of the current time that does not give each row one period in the result.
+pub(crate) fn misplaced_clock(span: Span) -> SqlError {
+    let help = "join conditions such as `at > now() - INTERVAL '1 hour'` with AND, outside any function; for a row's \
+                arrival time, write proctime()";
+    SqlError::new("this query follows the clock, so `now()` can only be one side of <, <=, > or >= in WHERE", span)
+        .help(help)
 }
 
 /// Returns the arguments of a plain call, and refuses every other part of the call syntax.

@@ -33,7 +33,7 @@ use self::bind::Binder;
 use self::node::Node;
 use self::types::Type;
 use crate::revision::Rules;
-use crate::{EvalError, Functions, Notes, Revision, SqlError};
+use crate::{Dialect, EvalError, Functions, Notes, Revision, SqlError};
 
 /// Resolves the names in an expression to positions in the input row.
 pub trait Scope {
@@ -76,6 +76,17 @@ impl Environment {
     /// Chooses the rules for later queries and expressions. The default is the first revision, which existing state needs.
     pub fn set_revision(&mut self, revision: Revision) {
         self.functions.rules.revision = revision;
+    }
+
+    /// Chooses the system whose results later queries and expressions give.
+    pub fn set_dialect(&mut self, dialect: Dialect) {
+        self.functions.dialect = dialect;
+    }
+
+    /// Chooses the meaning of `now()` in later queries. By default, it is each row's arrival time. With `true`, it is the
+    /// current time, so rows enter and leave the result of a `WHERE` that compares them with it.
+    pub fn follow_clock(&mut self, follows: bool) {
+        self.functions.follows_clock = follows;
     }
 
     /// Makes the [notes](Self::start_notes) warn of expressions that have another value in Flink.

@@ -11,7 +11,7 @@ use super::param::{Exact, IntoValue as _, Param as _};
 use crate::expr::node::{Eval, Node, Operand};
 use crate::expr::types::Type;
 use crate::revision::Rules;
-use crate::{EvalError, SqlError};
+use crate::{Dialect, EvalError, SqlError};
 
 /// Calls with up to this many arguments do not allocate.
 const INLINE_ARGS: usize = 4;
@@ -26,6 +26,10 @@ pub struct Functions {
     pub(crate) rules: Rules,
     /// Whether to warn of differences from Flink. This belongs to the environment too.
     pub(crate) compares_with_flink: bool,
+    /// This belongs to the environment too.
+    pub(crate) dialect: Dialect,
+    /// Whether `now()` is the current time. This belongs to the environment too.
+    pub(crate) follows_clock: bool,
 }
 
 pub(crate) struct Function {

@@ -11,7 +11,7 @@ use super::walk;
 use crate::Environment;
 
 const CLOCK: &str = "the current time is each row's arrival time, so a row is tested once and \
-                     does not leave the result later; use a window, or write proctime()";
+                     does not leave the result later; set follow_clock = true on the bolt, or write proctime()";
 const BASE64: &str = "encode adds no line breaks to Base64, where PostgreSQL adds one after 76 characters; \
                       replace(encode(...), chr(10), '') is the same in both";
 const BOUNDARY: &str =
@@ -45,7 +45,7 @@ fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
         Ast::BinaryOp { op: Op::Lt | Op::LtEq | Op::Gt | Op::GtEq | Op::Eq, .. } | Ast::Between { .. } => {
             let clocks =
                 walk::find(expr, |it| is_call(it, &["now", "current_date", "current_timestamp", "localtimestamp"]));
-            (!clocks.is_empty()).then_some(CLOCK)
+            (!clocks.is_empty() && !env.functions.follows_clock).then_some(CLOCK)
         }
         Ast::BinaryOp {
             op: Op::PGRegexMatch | Op::PGRegexIMatch | Op::PGRegexNotMatch | Op::PGRegexNotIMatch,

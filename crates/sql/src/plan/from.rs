@@ -11,8 +11,8 @@ use super::nodes::{Kind, Plan, WINDOW_COLUMNS};
 use super::physical::Step;
 use super::planner::{Branch, Order, Outer, Planner, error};
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
-use super::walk;
 use super::windowing::Windowing;
+use super::{clock, walk};
 use crate::syntax::AS_OF;
 
 /// The rows of a `FROM` clause. The relation has one field for each column of the plan.
@@ -145,8 +145,11 @@ impl Planner<'_> {
             return Some(Rows::single());
         };
         let joined = select.from.iter().flat_map(|it| &it.joins).map(|join| &join.relation);
-        let keeps_order = joined.chain(rest.iter().map(|it| &it.relation)).all(|factor| self.is_stateless(factor))
-            && select.filter.is_none_or(|filter| walk::find(filter, is_subquery).is_empty());
+        let filters_at_once = select.filter.is_none_or(|filter| {
+            walk::find(filter, is_subquery).is_empty() && !clock::is_read_by(filter, &self.catalog.env)
+        });
+        let keeps_order =
+            joined.chain(rest.iter().map(|it| &it.relation)).all(|factor| self.is_stateless(factor)) && filters_at_once;
         let is_grouped = aggregated && keeps_order && (is_session(&first.relation) || !reads_window_per_row(select));
         let mut rows = match first.relation {
             ast::TableFactor::UNNEST { .. } => {
@@ -169,11 +172,7 @@ impl Planner<'_> {
             rows = self.joins(rows, joins)?;
         }
         if let Some(window) = window {
-            self.group_window(
-                &mut rows,
-                window,
-                select.filter.is_none_or(|it| walk::find(it, is_subquery).is_empty()),
-            )?;
+            self.group_window(&mut rows, window, filters_at_once)?;
         }
 
         let qualifiers = outer.iter().flat_map(|it| &it.relation.fields).flat_map(|it| it.qualifier.split('.'));

@@ -7,6 +7,7 @@
 mod calls;
 mod changelog;
 mod clauses;
+mod clock;
 mod context;
 mod corrections;
 mod desugar;
@@ -54,7 +55,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-pub use proctime::uses_proctime;
+pub use proctime::{uses_arrival_time, uses_proctime};
 pub use schema::{Catalog, StreamSchema};
 
 use crate::expr::types::stays_float;
@@ -120,6 +121,7 @@ pub struct Query {
     tables: BTreeSet<String>,
     timed_by_arrival: BTreeSet<String>,
     ignores_order: bool,
+    has_open_windows: bool,
     explanation: String,
 }
 
@@ -210,6 +212,11 @@ impl Query {
     /// Returns `true` if the query ends with an `ORDER BY` that has no effect, because it cannot sort by time.
     pub fn ignores_order(&self) -> bool {
         self.ignores_order
+    }
+
+    /// Returns `true` if the query has windows over a source without an event time. They never close.
+    pub fn has_open_windows(&self) -> bool {
+        self.has_open_windows
     }
 
     /// Returns the plan as indented lines, with the state that each operator keeps.

@@ -6,8 +6,8 @@ pub use super::changelog::{Changelog, WEIGHT};
 pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, RangeUnit, Ranking, Relative, SortOrder};
 pub use super::legacy::layout_version;
 pub use super::nodes::{
-    Aggregation, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator, Origin, OverWindow,
-    PairJoin, PhysicalNode, PhysicalPlan, Shuffle, TemporalJoin, TopN, WindowAggregate,
+    Aggregation, ClockBound, ClockFilter, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator,
+    Origin, OverWindow, PairJoin, PhysicalNode, PhysicalPlan, Shuffle, Stay, TemporalJoin, TopN, WindowAggregate,
 };
 pub use super::over::NESTED_ORDER;
 pub use super::planner::INSERT_ALIAS;

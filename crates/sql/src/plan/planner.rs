@@ -107,6 +107,8 @@ pub(super) struct Planner<'a> {
     pub nesting: usize,
     /// See [`Query::ignores_order`].
     pub ignores_order: bool,
+    /// See [`Query::has_open_windows`].
+    pub has_open_windows: bool,
     tokens: Vec<TokenWithSpan>,
     errors: Vec<SqlError>,
 }
@@ -123,6 +125,7 @@ impl<'a> Planner<'a> {
             named_queries,
             nesting: 0,
             ignores_order: false,
+            has_open_windows: false,
             tokens,
             errors,
         }
@@ -239,6 +242,7 @@ impl<'a> Planner<'a> {
             tables: self.tables.clone(),
             timed_by_arrival: self.timed_by_arrival.clone(),
             ignores_order: self.ignores_order,
+            has_open_windows: self.has_open_windows,
         })
     }
 }

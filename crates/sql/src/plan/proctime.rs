@@ -1,9 +1,12 @@
 //! Resolves `proctime()`, `now()` and similar functions to the column that holds a stream's arrival time.
+//!
+//! In a query that [follows the clock](super::clock), all but the [`ARRIVAL`] functions are resolved to `now()` instead.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{self, Ident, Spanned};
+use sqlparser::tokenizer::Span;
 
 use super::clauses::{self, function_name};
 use super::planner::error;
@@ -21,6 +24,9 @@ const FUNCTIONS: [(&str, Option<&str>); 4] = [
 const KEYWORDS: [(&str, Option<&str>); 3] =
     [("current_date", Some("c0::date")), ("current_timestamp", None), ("localtimestamp", Some("c0::timestamp"))];
 
+/// The functions that give the arrival time in any query.
+const ARRIVAL: [&str; 2] = ["current_row_timestamp", "proctime"];
+
 /// Returns the name and the definition of the function if the expression is such a call.
 fn clock(expr: &ast::Expr, is_column: &dyn Fn(&str) -> bool) -> Option<(&'static str, Option<&'static str>)> {
     let ast::Expr::Function(function) = expr else { return None };
@@ -36,7 +42,15 @@ fn clock(expr: &ast::Expr, is_column: &dyn Fn(&str) -> bool) -> Option<(&'static
 ///
 /// `is_column` tells whether an input has a column with a name such as `current_date`, ignoring case.
 pub fn uses_proctime(sql: &str, is_column: &dyn Fn(&str) -> bool) -> bool {
-    let find = |expr: &ast::Expr| clock(expr, is_column).map_or(ControlFlow::Continue(()), ControlFlow::Break);
+    uses_arrival_time(sql, is_column, false)
+}
+
+/// Like [`uses_proctime`], for a query that may [follow the clock](crate::Environment::follow_clock).
+pub fn uses_arrival_time(sql: &str, is_column: &dyn Fn(&str) -> bool, follows_clock: bool) -> bool {
+    let find = |expr: &ast::Expr| match clock(expr, is_column) {
+        Some((name, _)) if !follows_clock || ARRIVAL.contains(&name) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
     clauses::parse_query(sql).is_ok_and(|query| crate::visit::expressions(&query, find).is_break())
 }
 
@@ -58,6 +72,16 @@ fn name_columns(body: &mut ast::SetExpr, is_column: &dyn Fn(&str) -> bool) {
     }
 }
 
+/// Returns the expression of `now()` that a call stands for.
+fn current_time(call: &str, definition: Option<&str>, span: Span) -> Option<ast::Expr> {
+    let now = dialects::instantiate("now()", &[], span)?;
+    match definition {
+        // Times are in UTC, so this function only has another type.
+        Some(definition) if call != "localtimestamp" => dialects::instantiate(definition, &[&now], span),
+        _ => Some(clauses::unparenthesized(&now).clone()),
+    }
+}
+
 /// Replaces each call with the name of the column.
 pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), SqlError> {
     let mentioned = names::mentioned(query);
@@ -69,6 +93,11 @@ pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), S
         let call = clock(expr, &is_column).filter(|(name, _)| catalog.env.functions.get(name).is_none());
         let Some((call, definition)) = call else { return ControlFlow::Continue(()) };
         let span = expr.span();
+        if catalog.env.functions.follows_clock && !ARRIVAL.contains(&call) {
+            *expr = current_time(call, definition, span).unwrap_or_else(|| expr.clone());
+            return ControlFlow::Continue(());
+        }
+
         let Some(name) = names.first().filter(|_| names.len() == 1) else { return ControlFlow::Break((call, span)) };
         let column = ast::Expr::Identifier(Ident::with_quote_and_span('"', span, *name));
         *expr = definition.and_then(|definition| dialects::instantiate(definition, &[&column], span)).unwrap_or(column);

@@ -12,7 +12,7 @@ use super::physical::{Item, JoinKind};
 use super::planner::{Branch, Outer, Planner, error};
 use super::predicate::{Predicate, template};
 use super::relation::{Relation, as_name};
-use super::{calls, domain, rules, walk};
+use super::{calls, clock, domain, rules, walk};
 use crate::expr::scalar_subquery::row_count;
 use crate::{Expr, Scope, SqlError};
 
@@ -326,7 +326,7 @@ impl Planner<'_> {
             _ => is_outer_name(expr),
         };
         let (mut plain, mut nested, mut correlated) = (Vec::new(), Vec::new(), Vec::new());
-        let parts = rules::conjuncts_with_keys(clause, env);
+        let (timed, parts) = clock::separate(rules::conjuncts_with_keys(clause, env), env);
         for part in &parts {
             if let Some(outer) = outer.filter(|_| !walk::find(part, is_outer).is_empty()) {
                 let mut scope = Correlated { outer: outer.clone(), inner: &mut rows.relation };
@@ -338,10 +338,11 @@ impl Planner<'_> {
                 nested.push(part);
             }
         }
-        let is_whole = nested.is_empty() && correlated.is_empty();
+        let is_whole = nested.is_empty() && correlated.is_empty() && timed.is_empty();
         let whole = is_whole.then(|| crate::bind_as(clause, &mut rows.relation, env, DataType::Bool).ok()).flatten();
         rows.set_plan(rules::filter(rows.plan.clone(), plain, whole));
         self.order_joins(rows);
+        self.filter_by_clock(rows, &timed);
 
         for part in nested {
             let mut context = Context::new(Base::Rows(rows.relation.clone()), rows.plan.clone());

@@ -15,7 +15,7 @@ use super::relation::{Field, Relation, Visibility, as_name};
 use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
 use crate::expr::signed_interval;
 use crate::syntax::PARTITION;
-use crate::{Environment, Scope, SqlError};
+use crate::{Dialect, Environment, Scope, SqlError};
 
 const DAY: i64 = 86_400_000_000;
 /// The names of the arguments after the stream, in their order.
@@ -221,6 +221,11 @@ impl Planner<'_> {
             if rows.plan.times[column].is_event_time() || is_derived {
                 return Ok(column);
             }
+
+            if event_time.is_none() && self.catalog.env.functions.dialect == Dialect::RisingWave {
+                self.has_open_windows = true;
+                return Ok(column);
+            }
         }
         let help = match event_time {
             Some(column) => {
@@ -228,7 +233,7 @@ impl Planner<'_> {
             }
             None => {
                 "the stream has no event time: set event_time on its source, and select that column, or window_end, \
-                     in every query before this one"
+                     in every query before this one; for results that update as rows arrive, GROUP BY date_bin(...) instead"
                     .to_owned()
             }
         };

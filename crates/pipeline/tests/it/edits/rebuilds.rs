@@ -69,7 +69,7 @@ fn a_rebuild_that_would_be_wrong_is_refused() {
     let totals_log = log.replace(CDC, LOG);
 
     for (old, new, cause) in [
-        (ordered.as_str(), ordered.replace("count(*) OVER (ORDER BY at)", "cents"), "wait for event time"),
+        (ordered.as_str(), ordered.replace("count(*) OVER (ORDER BY at)", "cents"), "wait for their time"),
         (&totals_log, totals_log.clone(), "change log"),
         (log.as_str(), doubled(&log), "`archive` has written a change log"),
         (&expiring, doubled(&expiring), "`totals` uses `ttl`"),
@@ -109,4 +109,43 @@ fn only_an_unchanged_version_can_take_over_a_running_rebuild() {
     assert_eq!(next(&LOG.replace("first", "second")).plan(), rebuilt.plan());
     assert_eq!(next(&LOG.replace("least = 0", "least = 1")).plan().rebuild.after, None);
     assert_eq!(review_rollback(rebuilt.plan(), &Version::of(LOG).plan), Err(UnsafeEdit::Rebuilt));
+}
+
+/// Returns [`LOG`] with a filter on the current time.
+fn recent(condition: &str) -> String {
+    let timed = LOG.replace("cents = \"int\"", "cents = 'int', at = 'timestamp'");
+    timed.replace("[bolt.totals]", "[bolt.totals]\nfollow_clock = true").replace("cents > $least", condition)
+}
+
+#[test]
+fn a_result_that_follows_the_clock_can_be_rebuilt() {
+    let old = recent("at > now() - INTERVAL '7 days'");
+    let new = old.replace("7 days", "30 days");
+
+    assert!(reviewed(&old, &new, Choices::default()).unwrap_err().next_step().contains("--rebuild"));
+    assert_eq!(modes(&old, &new), "out=Rewrite sales=Replay totals=Compute");
+
+    let due = recent("at <= now()");
+    assert_eq!(modes(&due, &doubled(&due)), "out=Rewrite sales=Replay totals=Compute");
+}
+
+#[test]
+fn no_edit_drops_the_rows_that_are_not_due_yet() {
+    let queue = "[bolt.due]\nfollow_clock = true\nsql = 'SELECT shop FROM sales WHERE at <= now()'\n";
+    let old = format!("{}{queue}{}", recent("true"), ARCHIVE.replace("sales", "due"));
+
+    for new in [old.replace("<= now()", "< now()"), old.replace("WHERE at <= now()", "")] {
+        assert!(reviewed(&old, &new, Choices::default()).is_err(), "{new}");
+        assert!(reviewed(&old, &new, rebuild()).is_err(), "{new}");
+    }
+    assert!(reviewed(&old, &doubled(&old), rebuild()).unwrap_err().to_string().contains("`follow_clock`"));
+    Version::of(&old).edit(&old.replace("at <= now()", "cents > 0 AND at <= now()"), &[]);
+}
+
+#[test]
+fn another_dialect_is_an_edit() {
+    let logic = |text: &str| Version::of(text).plan.nodes.into_iter().map(|node| node.logic).collect::<Vec<_>>();
+
+    assert_eq!(logic(&format!("dialect = 'squall'\n{LOG}")), logic(LOG));
+    assert_ne!(logic(&format!("dialect = 'risingwave'\n{LOG}")), logic(LOG));
 }

@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod call;
+mod clock;
 mod flow;
 mod join;
 mod leaves;
@@ -21,6 +22,7 @@ use squall_types::{Column, Value};
 
 pub use self::aggregate::{Aggregation, GroupAggregate, WindowAggregate};
 pub(super) use self::aggregate::{GroupBy, Grouping, Operand};
+pub use self::clock::{ClockBound, ClockFilter, Stay};
 use self::flow::Flow;
 pub use self::join::{CurrentJoin, IntervalJoin, JoinKind, PairJoin, TemporalJoin};
 pub(super) use self::join::{Join, Strategy, record_used_columns};
@@ -50,6 +52,8 @@ pub(super) enum Kind {
     Extend(Plan, Step, Vec<Column>),
     /// Appends the watermark at which each row arrives.
     Watermark(Plan),
+    /// Keeps each row while the clock is within the bounds that its times set.
+    Clock(Plan, Vec<(Expr, ClockBound)>),
     Union(Vec<Plan>),
     Aggregate(Plan, GroupBy),
     Join(Plan, Plan, Join),
@@ -66,6 +70,7 @@ impl Kind {
             Self::Project(input, items) => Box::new(stateless::Project { input, items }),
             Self::Extend(input, step, columns) => Box::new(stateless::Extend { input, step, columns }),
             Self::Watermark(input) => Box::new(stateless::Watermark { input }),
+            Self::Clock(input, bounds) => Box::new(clock::ClockNode { input, bounds }),
             Self::Union(inputs) => Box::new(union::Union { inputs }),
             Self::Aggregate(input, group_by) => Box::new(aggregate::AggregateNode { input, group_by }),
             Self::Join(left, right, join) => Box::new(join::JoinNode { left, right, join }),
@@ -126,6 +131,10 @@ pub enum Operator {
     Pair(PairJoin),
     /// Joins a stream with the current rows of an updating result. Its rows are those of [`Pair`](Self::Pair).
     Current(CurrentJoin),
+    /// Emits each row when it enters, and removes it when it leaves. Its rows are `times, columns`.
+    Clock(ClockFilter),
+    /// Drops the rows that have already left a [`Clock`](Self::Clock), before they are shuffled to it.
+    DropPast(ClockFilter),
 }
 
 impl Operator {
@@ -143,6 +152,7 @@ impl Operator {
             Self::Temporal(it) => it,
             Self::Pair(it) => it,
             Self::Current(it) => it,
+            Self::Clock(it) | Self::DropPast(it) => it,
         }
     }
 }

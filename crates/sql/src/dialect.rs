@@ -1,0 +1,12 @@
+//! The systems whose semantics a query can ask for.
+
+/// The system whose results a query gives where systems differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// Squall's own rules, in which expressions follow PostgreSQL.
+    #[default]
+    Squall,
+    /// RisingWave. A window over a stream without an event time updates as its rows arrive.
+    RisingWave,
+}
