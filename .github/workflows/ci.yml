@@ -37,7 +37,7 @@ jobs:
             /usr/local/cargo/registry
             /var/cache/squall-ci
           key: build-${{ hashFiles('Cargo.lock', '**/Cargo.toml', 'rust-toolchain.toml', '.cargo/config.toml') }}
-      # The tests install nextest, cargo-deny, SeaweedFS and PostgreSQL 18 with it.
+      # The tests install nextest, cargo-deny, SeaweedFS, MySQL and PostgreSQL 18 with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -161,9 +161,10 @@ fn plan(size: Size) -> Bench {
         .metric("check_ms", "ms")
 }
 
-fn connectors() -> [Bench; 4] {
+fn connectors() -> [Bench; 5] {
     [
         Bench::new("connector-kafka", 0.0, connectors::kafka_source),
+        Bench::new("connector-mysql", 0.0, connectors::mysql_append),
         Bench::new("connector-postgres", 0.0, connectors::postgres_append),
         Bench::new("connector-s3-sink", 0.0, s3::sink),
         Bench::new("connector-s3-source", 0.0, s3::source),

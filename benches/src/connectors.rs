@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use mysql_async::prelude::Queryable as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
-use squall_test_servers::{Kafka, Postgres};
+use squall_test_servers::{Kafka, Mysql, Postgres};
 
 use crate::error::Error;
 use crate::harness::{Figures, figures};
@@ -110,4 +111,63 @@ pub fn postgres_append(_: f64) -> Result<Figures, Error> {
     let seconds = run_file(folder.path(), &file)?;
     expect_rows(ROWS, &postgres.psql("SELECT count(*) FROM by_squall"))?;
     Ok(rates(seconds, base_seconds))
+}
+
+/// Appends a CSV file to a table without indexes, against a loop of multi-row inserts of the same rows.
+///
+/// # Errors
+/// Fails if a run fails or its row count is wrong.
+pub fn mysql_append(_: f64) -> Result<Figures, Error> {
+    let mysql = Mysql::start();
+    let create = "CREATE TABLE readings (id bigint, device varchar(20), temp double, at datetime(6))";
+    let count = "SELECT count(*) FROM readings";
+
+    mysql.sql(create);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let began = Instant::now();
+    runtime.block_on(Box::pin(insert_loop(&mysql))).map_err(failed)?;
+    let base_seconds = began.elapsed().as_secs_f64();
+    expect_rows(ROWS, &mysql.sql(count))?;
+
+    // The first table's pages would otherwise be written during the second run.
+    mysql.sql(&format!("DROP TABLE readings; {create}"));
+    let folder = tempfile::tempdir().map_err(failed)?;
+    let rows = lines(|text, id, device, temp, at| writeln!(text, "{id},sensor-{device},{temp}.5,{at}"))?;
+    std::fs::write(folder.path().join("rows.csv"), format!("id,device,temp,at\n{rows}")).map_err(failed)?;
+
+    let file = format!(
+        "[spout.lines]\ntype = \"file\"\npath = \"rows.csv\"\n{FIELDS}\n\
+         [sink.out]\ntype = \"mysql\"\ninput = \"lines\"\nurl = \"{}?ssl-mode=disabled\"\ntable = \"readings\"\n",
+        mysql.url()
+    );
+    let seconds = run_file(folder.path(), &file)?;
+    expect_rows(ROWS, &mysql.sql(count))?;
+    Ok(rates(seconds, base_seconds))
+}
+
+/// Inserts the rows of [`lines`] with one prepared statement, in transactions of about a sink's batch.
+async fn insert_loop(mysql: &Mysql) -> Result<(), mysql_async::Error> {
+    const STATEMENT_ROWS: u64 = 1_000;
+    const TRANSACTION_ROWS: u64 = 30_000;
+
+    let mut connection = mysql_async::Conn::from_url(format!("{}?prefer_socket=false", mysql.url())).await?;
+    let values = vec!["(?,?,?,?)"; STATEMENT_ROWS as usize].join(",");
+    let insert = connection.prep(format!("INSERT INTO readings VALUES {values}")).await?;
+    let at = mysql_async::Value::Date(2026, 1, 31, 12, 0, 0, 0);
+
+    connection.query_drop("SET autocommit = 0").await?;
+    for first in (0..ROWS).step_by(STATEMENT_ROWS as usize) {
+        let end = first + STATEMENT_ROWS;
+        let mut params = Vec::new();
+        for id in first..end {
+            let device = format!("sensor-{}", id % 1_000);
+            params.extend([id.into(), device.into(), ((id % 97) as f64 + 0.5).into(), at.clone()]);
+        }
+
+        connection.exec_drop(&insert, params).await?;
+        if end.is_multiple_of(TRANSACTION_ROWS) || end == ROWS {
+            connection.query_drop("COMMIT").await?;
+        }
+    }
+    connection.disconnect().await
 }

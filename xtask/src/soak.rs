@@ -26,6 +26,8 @@ pub enum Step {
     Scaling,
     /// Kills, quotas and a truncated log of one Kafka broker, and silent faults with three brokers.
     Kafka,
+    /// The tests of the MySQL connector, on MariaDB.
+    Mariadb,
     /// More of Storm's examples.
     Storm,
     /// Ten thousand random queries, compared with PostgreSQL.
@@ -99,6 +101,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Kafka) {
         steps.run("kafka", || soak_tests("squall-connectors", "kafka::soak::"));
+    }
+    if wanted(Step::Mariadb) {
+        steps.run("mariadb", || soak_tests("squall-connectors", "mysql::soak::"));
     }
     if wanted(Step::Storm) {
         steps.run("storm", || cluster_tests("storm::local::soak::"));

@@ -5,11 +5,11 @@ use squall::{Column, DataType, Rows, SinkError};
 use crate::connector::OptionError;
 
 /// The last column of an input that deletes rows.
-#[cfg(any(feature = "postgres", feature = "redis", feature = "kafka"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis", feature = "kafka"))]
 pub(crate) const DELETED: &str = "squall.deleted";
 
 /// Returns the columns to write, and the position of [`DELETED`] if the input has it.
-#[cfg(any(feature = "postgres", feature = "redis", feature = "kafka"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis", feature = "kafka"))]
 pub(crate) fn split_deleted(input: &[Column]) -> (&[Column], Option<usize>) {
     match input {
         [written @ .., last] if last.name == DELETED => (written, Some(written.len())),
@@ -43,6 +43,19 @@ pub(crate) fn find_column(
         ));
     }
     Ok(index)
+}
+
+/// Checks that `key` lists columns of the input, and none twice.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) fn check_key(key: &[String], input: &[Column]) -> Vec<OptionError> {
+    let mut errors = Vec::new();
+    for (index, name) in key.iter().enumerate() {
+        errors.extend(find_column("key", name, input, &[]).err());
+        if key[..index].contains(name) {
+            errors.push(OptionError::new("key", format!("the key lists `{name}` twice")));
+        }
+    }
+    errors
 }
 
 /// Checks that a stream has the columns that were declared for the sink, since values are written by position.

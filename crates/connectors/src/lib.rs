@@ -14,6 +14,7 @@ mod broker;
 #[cfg(any(
     feature = "http",
     feature = "kafka",
+    feature = "mysql",
     feature = "postgres",
     feature = "s3",
     feature = "mqtt",
@@ -23,6 +24,8 @@ mod broker;
 ))]
 mod columns;
 mod connector;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod database;
 pub mod facts;
 pub mod file;
 pub mod generator;
@@ -35,8 +38,11 @@ mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 mod loss;
-#[cfg(any(feature = "kafka", feature = "postgres", feature = "s3"))]
-#[cfg_attr(not(any(feature = "kafka", feature = "postgres")), allow(dead_code, reason = "S3 uses only `Marker`"))]
+#[cfg(any(feature = "kafka", feature = "mysql", feature = "postgres", feature = "s3"))]
+#[cfg_attr(
+    not(any(feature = "kafka", feature = "mysql", feature = "postgres")),
+    allow(dead_code, reason = "S3 uses only `Marker`")
+)]
 mod marker;
 #[cfg(any(
     feature = "kafka",
@@ -49,12 +55,15 @@ mod marker;
 mod message_buffer;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
+#[cfg(feature = "mysql")]
+pub mod mysql;
 #[cfg(feature = "nats")]
 pub mod nats;
 #[cfg(feature = "s3")]
 mod object;
 #[cfg(any(
     feature = "http",
+    feature = "mysql",
     feature = "postgres",
     feature = "s3",
     feature = "mqtt",

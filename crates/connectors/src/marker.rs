@@ -1,4 +1,4 @@
-//! The parts of exactly-once commits that the Kafka and PostgreSQL sinks share.
+//! The parts of exactly-once commits that the sinks for Kafka and databases share.
 //!
 //! A checkpoint holds the staged rows. A commit writes them in one transaction with a *marker*, which records the
 //! checkpoint's number in the target. A repeated commit finds the marker and writes nothing.
@@ -59,7 +59,7 @@ pub(crate) struct StagedRows {
 }
 
 /// Rows that were staged with other columns than the sink's input has now.
-#[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only PostgreSQL writes them as they are"))]
+#[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only databases write them as they are"))]
 pub(crate) struct EarlierRows<'a> {
     /// The staged columns that are still in the input, or that hold a value.
     pub columns: Vec<Column>,
@@ -73,7 +73,7 @@ impl StagedRows {
         Self { columns: input.iter().map(|column| column.name.clone()).collect(), values: Arc::new(values) }
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
     pub(crate) fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
@@ -138,7 +138,7 @@ impl StagedRows {
     }
 
     /// Returns the rows with their own columns, or `None` if those are the columns of `input`.
-    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only PostgreSQL writes them as they are"))]
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only databases write them as they are"))]
     pub(crate) fn of_earlier_version<'a>(&self, input: &'a [Column]) -> Option<EarlierRows<'a>> {
         if self.has_columns(input) {
             return None;

@@ -47,6 +47,10 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.sink::<crate::postgres::PostgresSinkOptions>();
     #[cfg(feature = "postgres")]
     visitor.table::<crate::postgres::PostgresTableOptions>();
+    #[cfg(feature = "mysql")]
+    visitor.sink::<crate::mysql::MysqlSinkOptions>();
+    #[cfg(feature = "mysql")]
+    visitor.table::<crate::mysql::MysqlTableOptions>();
     #[cfg(feature = "results")]
     visitor.source::<crate::result::ResultOptions>();
     #[cfg(feature = "s3")]
@@ -61,6 +65,7 @@ pub fn missing_feature(name: &str) -> Option<&'static str> {
         ("bluesky", cfg!(feature = "bluesky")),
         ("kafka", cfg!(feature = "kafka")),
         ("mqtt", cfg!(feature = "mqtt")),
+        ("mysql", cfg!(feature = "mysql")),
         ("nats", cfg!(feature = "nats")),
         ("postgres", cfg!(feature = "postgres")),
         ("redis", cfg!(feature = "redis")),

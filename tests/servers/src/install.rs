@@ -8,6 +8,7 @@ use crate::process::run;
 
 const DEBEZIUM_VERSION: &str = "3.6.1.Final";
 const KAFKA_VERSION: &str = "4.3.1";
+const MYSQL_VERSION: &str = "9.6";
 const SEAWEEDFS_VERSION: &str = "4.18";
 const STORM_VERSION: &str = "2.8.0";
 /// The folder in the cache that has Debian's PostgreSQL packages, for a user who cannot install them.
@@ -111,7 +112,7 @@ pub(crate) fn postgres() -> PathBuf {
         fs::remove_file(setting).expect("restore the PostgreSQL package settings");
         installed.unwrap_or_else(|error| panic!("{error}"));
     } else {
-        let unpacked = unpack_with_dependencies("postgresql", &cache().join(UNPACKED_POSTGRES));
+        let unpacked = unpack_with_dependencies(&["postgresql"], &cache().join(UNPACKED_POSTGRES));
         unpacked.unwrap_or_else(|error| panic!("this test needs PostgreSQL; put `initdb` on the PATH: {error}"));
     }
     find_postgres().expect("the postgresql package installs /usr/lib/postgresql/VERSION/bin")
@@ -133,15 +134,38 @@ pub(crate) fn postgres_18() -> PathBuf {
     programs
 }
 
-/// Unpacks a Debian package, and those of its dependencies that are not installed. This needs no root.
-fn unpack_with_dependencies(package: &str, into: &Path) -> Result<(), String> {
-    eprintln!("unpacking the package {package} into {}", into.display());
+/// Returns the path of a program in one of conda-forge's packages of MySQL.
+pub(crate) fn mysql(package: &str, program: &str) -> PathBuf {
+    let _lock = lock("mysql");
+    let program = conda_install(package, MYSQL_VERSION, &cache(), program);
+    program.expect("this test needs MySQL: put `micromamba`, `mamba` or `conda` on the PATH")
+}
+
+/// Returns the folder whose `usr` has Debian's MariaDB. It is only unpacked, because it conflicts with MySQL's packages.
+pub(crate) fn mariadb() -> PathBuf {
+    let _lock = lock("mariadb");
+    if Path::new("/usr/bin/mariadb-install-db").is_file() {
+        return PathBuf::from("/");
+    }
+
+    let folder = cache().join("mariadb-unpacked");
+    if !folder.is_dir() {
+        let unpacked = unpack_with_dependencies(&["mariadb-server-core", "mariadb-client-core"], &folder);
+        unpacked.unwrap_or_else(|error| panic!("this test needs MariaDB; install `mariadb-server`: {error}"));
+    }
+    folder
+}
+
+/// Unpacks Debian packages, and those of their dependencies that are not installed. This needs no root.
+fn unpack_with_dependencies(packages: &[&str], into: &Path) -> Result<(), String> {
+    eprintln!("unpacking {} into {}", packages.join(" and "), into.display());
     let work = tempfile::tempdir_in(cache()).expect("create a download directory");
     for folder in ["lists/partial", "archives/partial"] {
         fs::create_dir_all(work.path().join(folder)).expect("create apt's directories");
     }
 
-    for args in [&["update"][..], &["install", "--yes", "--download-only", "--no-install-recommends", package]] {
+    let download = [&["install", "--yes", "--download-only", "--no-install-recommends"], packages].concat();
+    for args in [&["update"][..], &download] {
         let mut apt = Command::new("apt-get");
         apt.args(["-o", "Debug::NoLocking=1"]);
         apt.args(["-o", &format!("Dir::Cache={}", work.path().display())]);
@@ -157,7 +181,7 @@ fn unpack_with_dependencies(package: &str, into: &Path) -> Result<(), String> {
                 if [ -f "$program" ] && [ ! -e "files$program" ]; then ln -s "$program" "$bin"; fi
             done
         done"#;
-    run(Command::new("sh").args(["-ec", extract, "extract", package]).current_dir(work.path()), b"")?;
+    run(Command::new("sh").args(["-ec", extract, "extract", packages[0]]).current_dir(work.path()), b"")?;
     fs::rename(work.path().join("files"), into).map_err(|error| format!("cannot create {}: {error}", into.display()))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each server gets its own loopback ports and temporary directory, and stops when it is dropped or the test process
 //! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and
-//! SeaweedFS from conda-forge; both are kept in `~/.cache/squall-tools`. If a server cannot be installed or started,
+//! MySQL and SeaweedFS from conda-forge; all are kept in `~/.cache/squall-tools`. If a server cannot be installed or started,
 //! the test panics with the cause; it is never skipped.
 
 mod alertmanager;
@@ -16,6 +16,7 @@ mod helm;
 mod install;
 mod kafka;
 mod libraries;
+mod mysql;
 mod pgbouncer;
 mod port;
 mod postgres;
@@ -41,6 +42,7 @@ pub use duckdb::duckdb;
 pub use helm::helm_template;
 pub use kafka::Kafka;
 pub use libraries::{import_pandas, python_with_pystorm, storm_libraries};
+pub use mysql::Mysql;
 pub use pgbouncer::PgBouncer;
 pub use port::Port;
 pub use postgres::Postgres;

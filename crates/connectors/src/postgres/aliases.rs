@@ -9,9 +9,9 @@ use squall::{SinkError, Value};
 use tokio_postgres::{Client, Error};
 
 use super::blocked::Place;
-use super::output::Output;
 use super::session::Session;
 use super::write::{Request, Writer, end_attempt, identify};
+use crate::database::output::Output;
 use crate::outage::Fault;
 
 /// The reason why a deletion is not needed.

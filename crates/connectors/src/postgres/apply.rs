@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use squall::{SinkError, Value};
+use squall::Value;
 use tokio_postgres::Error;
 
 use super::aliases::{self, Needless};
 use super::blocked::{Blocked, BlockedRow, Place};
 use super::connection::describe;
-use super::fault::{Cause, Suspect};
 use super::group::{OWN, Tie};
-use super::output::Output;
 use super::partitions;
 use super::session::Session;
 use super::write::{Request, Writer, end_attempt, execute, row_bytes};
+use crate::database::commit::Refusal;
+use crate::database::held::{Cause, Circumstances, History, Stop};
+use crate::database::output::Output;
 use crate::outage::Fault;
 
 /// An output in parts is sent in statements of about this size. The client makes three copies of a statement, and keeps
@@ -30,26 +30,6 @@ const BLOCKED_BYTES: usize = 128 << 20;
 
 const POLICY_HELP: &str = "add a policy that allows it, or give the role BYPASSRLS";
 
-/// The state that a task keeps between its transactions.
-#[derive(Clone, Copy)]
-pub(super) struct History<'a> {
-    /// The number of suspect rows that were rejected since the last written row.
-    pub suspects: usize,
-    /// The time for which the rows have been held.
-    pub held: Duration,
-    /// Whether all rows come from database tables, which have accepted their values.
-    pub copies_tables: bool,
-    /// Set after each statement of a long commit, so that it is not reported as a stalled one.
-    pub has_progress: &'a AtomicBool,
-}
-
-/// A row that was not written.
-pub(super) struct Refusal {
-    pub reason: String,
-    /// Whether the transaction of another task may still make the row acceptable.
-    pub can_wait: bool,
-}
-
 /// The result of writing all outputs.
 #[derive(Default)]
 pub(super) struct Applied {
@@ -58,19 +38,6 @@ pub(super) struct Applied {
     pub suspects: usize,
     /// Whether any refused row is a suspect.
     pub has_suspects: bool,
-}
-
-/// The reason why a transaction cannot commit. Its connection must be closed.
-pub(super) enum Stop {
-    /// A table cannot take a row that may be valid.
-    Held(SinkError),
-    Failed(SinkError),
-}
-
-impl From<SinkError> for Stop {
-    fn from(error: SinkError) -> Self {
-        Self::Failed(error)
-    }
 }
 
 /// One pass over an output.
@@ -389,26 +356,21 @@ impl<'a> Attempt<'a> {
         let sink = session.sink(part.member);
         let reason = describe(error);
 
-        let suspicion = match (part.writer.cause(error), error.as_db_error()) {
-            _ if sink.has_explicit_on_error => None,
-            (Cause::NoPartition, Some(details)) => {
-                let judged = partitions::judge(session.client(), details, &part.writer.input, part.rows[index]).await;
-                let suspect = judged.map_err(|error| session.failure(part.member, &error))?;
-                Some((suspect, "create the partition, or a DEFAULT partition"))
-            }
-            (Cause::Computed, _) => Some((Suspect::Doubtful, "correct the column's type, default or trigger")),
-            (Cause::Policy, _) => Some((Suspect::Valid, POLICY_HELP)),
-            // In a copy of a table, the value has usually been added to the source's type first.
-            (Cause::NoLabel, _) if sink.has_net_changes() => Some((Suspect::Valid, "add the value with ALTER TYPE")),
-            (Cause::Narrow, _) if self.history.copies_tables && sink.has_net_changes() => {
-                Some((Suspect::Valid, "change the column with ALTER TABLE, or set `on_error`"))
-            }
-            _ => None,
+        let cause = part.writer.cause(error);
+        let circumstances = Circumstances {
+            has_explicit_on_error: sink.has_explicit_on_error,
+            has_net_changes: sink.has_net_changes(),
+            copies_tables: self.history.copies_tables,
         };
 
-        if let Some((suspect, help)) = suspicion {
+        if let Some(mut suspect) = cause.suspect(circumstances) {
+            if let (Cause::NoPartition, Some(details)) = (cause, error.as_db_error()) {
+                let judged = partitions::judge(session.client(), details, &part.writer.input, part.rows[index]).await;
+                suspect = judged.map_err(|error| session.failure(part.member, &error))?;
+            }
+
             if !suspect.is_rejected(self.applied.suspects, self.history.held) {
-                let cause = format!("{reason}; the rows are held until you {help}");
+                let cause = format!("{reason}; the rows are held until you {}", repair(cause));
                 return Err(Stop::Held(session.cannot_write(part.member, &cause)));
             }
             self.applied.suspects += 1;
@@ -416,5 +378,16 @@ impl<'a> Attempt<'a> {
         }
         self.applied.refused.insert(part.place(index), Refusal { reason, can_wait: false });
         Ok(())
+    }
+}
+
+/// Returns the next step for rows that are held.
+fn repair(cause: Cause) -> &'static str {
+    match cause {
+        Cause::NoPartition => "create the partition, or a DEFAULT partition",
+        Cause::Computed => "correct the column's type, default or trigger",
+        Cause::Policy => POLICY_HELP,
+        Cause::NoLabel => "add the value with ALTER TYPE",
+        _ => "change the column with ALTER TABLE, or set `on_error`",
     }
 }

@@ -12,9 +12,9 @@ use tokio_postgres::types::Oid;
 use tokio_postgres::{Client, Error};
 
 use super::connection::describe;
-use super::fault::Cause;
 use super::group::{Group, Tie};
 use super::write::{Request, Writer, end_attempt, execute, row_bytes};
+use crate::database::held::Cause;
 
 /// A search for the bad rows among the blocked ones ends after it has sent this many rows.
 const SEARCH_ROWS: usize = 2_000_000;

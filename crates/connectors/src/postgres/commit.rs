@@ -5,42 +5,28 @@
 //! a repeated commit. A marker only moves forward, so no output is written twice even if tasks disagree about the group.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use squall::{CommitId, SinkError, StagedOutputs, StagedParts};
 use squall_component::sink::CompleteResult;
-use squall_types::Backoff;
 
-use super::apply::{Applied, History, Refusal, Stop, apply};
+use super::apply::{Applied, apply};
 use super::connection::END_IF_ABANDONED;
 use super::group::{JOIN_HELP, OWN};
 use super::markers::Markers;
-use super::output::Output;
 use super::session::Session;
 use super::stale::Comparison;
 use super::write::BEGIN;
+use crate::database::commit::{Committed, POLL, SPLIT_PATIENCE};
+use crate::database::held::{History, Stop};
+use crate::database::output::Output;
 use crate::marker::{Marker, StagedRows};
 use crate::outage::Fault;
 use crate::ownership::Ownership;
 
-/// The time for which a row waits for the transaction of another task, where the wait has a limit.
-pub(super) const SPLIT_PATIENCE: Duration = Duration::from_secs(30);
-/// The delay between two checks for another task's commit.
-pub(super) const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
-
-/// The result of a commit for the task's own output.
-pub(super) struct Committed {
-    /// The refused rows, with their indexes in order.
-    pub refused: Vec<(usize, Refusal)>,
-    /// The number of suspect rows that were refused since the last written row.
-    pub suspects: usize,
-}
-
-impl Committed {
-    fn of(applied: Applied, output: usize) -> Self {
-        let own = applied.refused.into_iter().filter(|(place, _)| place.output == output);
-        Self { refused: own.map(|(place, refusal)| (place.row, refusal)).collect(), suspects: applied.suspects }
-    }
+/// Returns the result of a transaction for one of its outputs.
+fn committed(applied: Applied, output: usize) -> Committed {
+    let own = applied.refused.into_iter().filter(|(place, _)| place.output == output);
+    Committed { refused: own.map(|(place, refusal)| (place.row, refusal)).collect(), suspects: applied.suspects }
 }
 
 /// The uncommitted output of another task.
@@ -59,8 +45,8 @@ pub(super) struct Transaction<'a> {
     pub history: History<'a>,
     /// Whether the previous attempt held the rows.
     pub was_held: bool,
-    /// The result to which the rows belong, if it is complete.
-    pub complete: Option<&'a CompleteResult>,
+    /// The complete result whose stale keys the transaction must delete.
+    pub replaces: Option<&'a CompleteResult>,
 }
 
 impl Transaction<'_> {
@@ -80,7 +66,7 @@ impl Transaction<'_> {
 
         let Some(applied) = self.write(&mut [(OWN, output)]).await? else { return Ok(None) };
         session.execute("COMMIT").await?;
-        Ok(Some(Committed::of(applied, 0)))
+        Ok(Some(committed(applied, 0)))
     }
 
     /// Commits the output of a checkpoint with all that is tied to it, unless its marker shows that this is done.
@@ -102,13 +88,11 @@ impl Transaction<'_> {
             self.lock_group(id).await?;
         }
 
-        let (stored, refused) = session.markers(OWN).get(session.client(), &marker).await.map_err(fail)?.unzip();
-        if marker.is_committed(stored, &format!("PostgreSQL at {}", session.connection.address))? || output.is_empty() {
+        let stored = session.markers(OWN).get(session.client(), &marker).await.map_err(fail)?;
+        let server = format!("PostgreSQL at {}", session.connection.address);
+        if let Some(done) = Committed::without_writing(&marker, stored, output.is_empty(), self.history, &server)? {
             session.execute("ROLLBACK").await?;
-            // Rejected rows belong to the next checkpoint, so a repeated commit must reject them again.
-            let refused = refused.filter(|_| stored == Some(marker.checkpoint)).into_iter().flatten();
-            let refused = refused.map(|(row, reason)| (row, Refusal { reason, can_wait: false })).collect();
-            return Ok(Some(Committed { refused, suspects: self.history.suspects }));
+            return Ok(Some(done));
         }
 
         let mut peers = if is_joint { self.read_peers(id, all).await? } else { Vec::new() };
@@ -129,7 +113,7 @@ impl Transaction<'_> {
         }
 
         session.execute("COMMIT").await?;
-        Ok(Some(Committed::of(applied, own)))
+        Ok(Some(committed(applied, own)))
     }
 
     /// Waits until no other task of the group is committing.
@@ -171,7 +155,10 @@ impl Transaction<'_> {
 
             let marker = Marker::new(&id);
             let stored = session.markers(member).get(session.client(), &marker).await;
-            if stored.map_err(|error| session.failure(member, &error))?.is_some_and(|it| it.0 >= marker.checkpoint) {
+            if stored
+                .map_err(|error| session.failure(member, &error))?
+                .is_some_and(|it| it.checkpoint >= marker.checkpoint)
+            {
                 continue;
             }
 
@@ -206,8 +193,7 @@ impl Transaction<'_> {
     async fn write(&self, outputs: &mut [(usize, Output<'_>)]) -> Result<Option<Applied>, Stop> {
         let session = self.session;
 
-        // Only a marker proves that no later checkpoint has added rows.
-        if let Some(result) = self.complete.filter(|_| session.sink(OWN).has_markers) {
+        if let Some(result) = self.replaces {
             Box::pin(Comparison { session, result, has_progress: self.history.has_progress }.delete_in_commit())
                 .await?;
         }

@@ -7,14 +7,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::names::quote_table;
 use super::write::BEGIN;
+use crate::database::commit::{MARKER_TABLE, Refused, StoredMarker};
 use crate::marker::Marker;
 
-const TABLE: &str = "squall_commits";
 /// A session that holds a task's lock for longer is taken to belong to a frozen or partitioned process.
 const LOCK_TIMEOUT: &str = "3s";
-
-/// The server's message for each row that it refused, with the row's index in the task's output.
-pub(super) type Refused = Vec<(usize, String)>;
 
 /// The marker table in the schema of a sink's table.
 pub(super) struct Markers {
@@ -29,7 +26,8 @@ fn lock_keys(name: &str) -> (u64, u64) {
 
 impl Markers {
     pub(super) fn beside(table: &str) -> Self {
-        let table = table.split_once('.').map_or(TABLE.to_owned(), |(schema, _)| format!("{schema}.{TABLE}"));
+        let table =
+            table.split_once('.').map_or(MARKER_TABLE.to_owned(), |(schema, _)| format!("{schema}.{MARKER_TABLE}"));
         Self { table: quote_table(&table) }
     }
 
@@ -59,7 +57,7 @@ impl Markers {
             .await?;
         if !found.try_get::<_, bool>(0)? {
             // Without the lock, concurrent statements collide in the catalog.
-            let ((high, low), definition) = (lock_keys(TABLE), self.definition());
+            let ((high, low), definition) = (lock_keys(MARKER_TABLE), self.definition());
             let lock = format!("SELECT pg_catalog.pg_advisory_xact_lock({high}, {low})");
             client.batch_execute(&format!("BEGIN; {lock}; CREATE TABLE IF NOT EXISTS {definition}; COMMIT")).await?;
         }
@@ -106,18 +104,18 @@ impl Markers {
     }
 
     /// Returns the last checkpoint that a task has committed, and the rows that were refused in it.
-    pub(super) async fn get(&self, client: &Client, marker: &Marker) -> Result<Option<(i64, Refused)>, Error> {
+    pub(super) async fn get(&self, client: &Client, marker: &Marker) -> Result<Option<StoredMarker>, Error> {
         let select = format!("SELECT checkpoint, rejected FROM {} WHERE writer = $1", self.table);
         let Some(row) = client.query_typed_opt(&select, &[(&marker.writer, Type::TEXT)]).await? else {
             return Ok(None);
         };
-        // An operator who resets a marker may also clear this column.
-        Ok(Some((row.try_get(0)?, serde_json::from_str(row.try_get(1)?).unwrap_or_default())))
+        Ok(Some(StoredMarker::new(row.try_get(0)?, row.try_get(1)?)))
     }
 
     /// Sets the marker in the open transaction. Returns `false` if another task has committed this output.
     pub(super) async fn set(&self, client: &Client, marker: &Marker, refused: &Refused) -> Result<bool, Error> {
-        let (upsert, refused) = (self.upsert("VALUES ($1, $2, $3, now())"), serde_json::json!(refused).to_string());
+        let upsert = self.upsert("VALUES ($1, $2, $3, now())");
+        let refused = StoredMarker::rejected(refused);
         client
             .execute_typed(
                 &upsert,

@@ -25,7 +25,6 @@ mod group;
 mod label;
 mod markers;
 mod names;
-mod output;
 mod partitions;
 mod relocation;
 mod session;

@@ -7,8 +7,8 @@ use tokio_postgres::error::DbError;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::fault::Suspect;
 use super::names::quote;
+use crate::database::held::Suspect;
 
 /// Returns the first column of the partition key if it is a date or a time, and the lowest bound in microseconds.
 const TIME_KEY: &str = "

@@ -8,10 +8,11 @@ use squall::{BoltDeclarer, Column, OnError, Secret, TopologyBuilder};
 
 use super::destination::Destination;
 use super::session::Session;
-use super::task::PostgresSink;
+use super::task::Postgres;
 use super::{check_url, names};
-use crate::columns::find_column;
+use crate::columns::check_key;
 use crate::connector::{Commits, DeclaredSink, OptionError, SinkConnector};
+use crate::database::task::TableSink;
 use crate::facts::SinkFacts;
 
 /// A local run waits this long for the table's constraints before it starts.
@@ -86,12 +87,7 @@ impl SinkConnector for PostgresSinkOptions {
         if input.is_empty() {
             errors.push(OptionError::new("input", "the input has no columns"));
         }
-        for (index, name) in self.key.iter().enumerate() {
-            errors.extend(find_column("key", name, input, &[]).err());
-            if self.key[..index].contains(name) {
-                errors.push(OptionError::new("key", format!("the key lists `{name}` twice")));
-            }
-        }
+        errors.extend(check_key(&self.key, input));
         errors
     }
 
@@ -140,7 +136,9 @@ impl SinkConnector for PostgresSinkOptions {
         let own = self.destination(sink);
         let others = Self::destinations(others);
         let replace_nul = self.replace_nul;
-        Ok(topology.sink(&sink.id, sink.on_error, move || PostgresSink::new(own.clone(), others.clone(), replace_nul)))
+        Ok(topology.sink(&sink.id, sink.on_error, move || {
+            TableSink::new(Postgres::new(own.clone(), others.clone(), replace_nul))
+        }))
     }
 
     fn needs_checkpoints(&self, sink: &DeclaredSink, others: &[(&Self, &DeclaredSink)]) -> bool {

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use squall::{Column, DataType, SinkError, Value};
+use squall::{Column, SinkError, Value};
 use squall_component::sink::CompleteResult;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
@@ -15,6 +15,7 @@ use super::names::{quote, quote_all, quote_table};
 use super::session::Session;
 use super::target::{Table, read_columns};
 use super::write::{Writer, end_attempt};
+use crate::database::stale::{key_columns, window_times};
 use crate::outage::Fault;
 
 const KEYS: &str = "pg_temp.squall_keys";
@@ -33,7 +34,7 @@ impl Comparison<'_> {
     /// If the server refuses, or the rows that refer to them must go first, they are left to [`finish`](Self::finish).
     pub(super) async fn delete_in_commit(&self) -> Result<(), SinkError> {
         let catalog = &self.session.catalog;
-        if !self.result.deletes_stale || catalog.group.is_referenced(catalog.oids[OWN]) {
+        if catalog.group.is_referenced(catalog.oids[OWN]) {
             return Ok(());
         }
 
@@ -81,7 +82,7 @@ impl Comparison<'_> {
     }
 
     fn key(&self) -> Vec<Column> {
-        self.result.key.iter().map(|column| self.session.sink(OWN).input[*column].clone()).collect()
+        key_columns(self.result, &self.session.sink(OWN).input)
     }
 
     async fn load_keys(&self) -> Result<(), SinkError> {
@@ -120,10 +121,11 @@ impl Comparison<'_> {
     /// Runs `SELECT` or `DELETE` on the stale rows, and returns their number.
     async fn run(&self, command: &str) -> Result<u64, Error> {
         let table = quote_table(&self.session.sink(OWN).table);
-        let keeps_early_windows = self.result.has_windows && command == "DELETE";
+        let key = self.key();
+        let times = if command == "DELETE" { window_times(self.result, &key) } else { Vec::new() };
 
         let mut rows = 0;
-        for condition in conditions(&table, &self.key(), keeps_early_windows) {
+        for condition in conditions(&table, &key, &times) {
             let statement = format!("{command} FROM {table} AS target WHERE {condition}");
             rows += self.session.client().execute_typed(&statement, &[]).await?;
         }
@@ -133,15 +135,12 @@ impl Comparison<'_> {
 
 /// Returns the conditions for stale rows without and with nulls in their keys. `IS NOT DISTINCT FROM` would cover
 /// both, but allows no hash join.
-fn conditions(table: &str, key: &[Column], keeps_early_windows: bool) -> [String; 2] {
+fn conditions(table: &str, key: &[Column], times: &[&Column]) -> [String; 2] {
     let columns = |table: &str| Vec::from_iter(key.iter().map(|it| format!("{table}.{}", quote(&it.name)))).join(", ");
     let target = columns("target");
     let known = columns("known");
 
-    // The target can have windows from before the input's start.
-    let times =
-        key.iter().filter(|it| keeps_early_windows && matches!(it.data_type, DataType::Timestamp | DataType::Date));
-    let recent = times.map(|it| format!(" AND target.{0} >= (SELECT min({0}) FROM {KEYS})", quote(&it.name)));
+    let recent = times.iter().map(|it| format!(" AND target.{0} >= (SELECT min({0}) FROM {KEYS})", quote(&it.name)));
     let recent = Vec::from_iter(recent).concat();
 
     let with_nulls = format!("SELECT {target} FROM {table} AS target WHERE num_nulls({target}) > 0");

@@ -2,13 +2,12 @@
 
 use std::error::Error;
 use std::pin::pin;
-use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, DataType, Secret, Timestamp, Value};
-use squall_formats::{Field, Fields};
+use squall_formats::Fields;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 
@@ -16,9 +15,8 @@ use super::connection::{Connection, END_IF_ABANDONED, describe};
 use super::relocation;
 use super::{check_url, names};
 use crate::connector::{OptionError, TableConnector};
+use crate::database::lookup::{self, Loaded, Selection, TIMEOUT};
 
-const MAX_BYTES: usize = 256 << 20;
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// PostgreSQL counts time from 2000-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
@@ -49,6 +47,10 @@ impl PostgresTableOptions {
         Self { url, password: None, table: Some(table.into()), query: None, fields }
     }
 
+    fn selection(&self) -> Selection<'_> {
+        Selection { table: self.table.as_deref(), query: self.query.as_deref(), fields: &self.fields }
+    }
+
     fn select(&self, columns: &[Column]) -> String {
         let value = |column: &Column| {
             let name = format!("source.{}", names::quote(&column.name));
@@ -67,12 +69,7 @@ impl PostgresTableOptions {
                 other => format!("{name}::{}", super::target::sql_type(other)),
             }
         };
-        let source = match (&self.table, &self.query) {
-            (Some(table), _) => names::quote_table(table),
-            // The line break ends any comment on the query's last line.
-            (None, query) => format!("({}\n)", query.as_deref().unwrap_or_default().trim_end().trim_end_matches(';')),
-        };
-        format!("SELECT {} FROM {source} AS source", columns.iter().map(value).collect::<Vec<_>>().join(", "))
+        self.selection().select(&Vec::from_iter(columns.iter().map(value)), names::quote_table)
     }
 }
 
@@ -81,23 +78,7 @@ impl TableConnector for PostgresTableOptions {
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = Vec::from_iter(check_url(&self.url).err());
-        match (&self.table, &self.query) {
-            (Some(table), None) => {
-                errors.extend(names::check_table(table).err().map(|it| OptionError::new("table", it)));
-            }
-            (None, Some(_)) => {}
-            _ => errors.push(OptionError::new("table", "set either `table` or `query`")),
-        }
-        if self.fields.is_empty() {
-            errors.push(OptionError::new("fields", "declare at least one field, such as { id = \"int\" }"));
-        }
-        for (name, field) in self.fields.iter() {
-            errors.extend(names::check(name).err().map(|error| OptionError::new("fields", error)));
-            if *field != Field::new(field.kind) {
-                let message = format!("the field `{name}` can only have a type; rename or convert it in `query`");
-                errors.push(OptionError::new("fields", message));
-            }
-        }
+        errors.extend(self.selection().check(names::check_table, names::check));
         if errors.is_empty() { Ok(self.fields.columns()) } else { Err(errors) }
     }
 
@@ -113,12 +94,10 @@ impl TableConnector for PostgresTableOptions {
 /// rows take more than 256 MiB, or the load takes more than two minutes.
 pub fn load_table(options: &PostgresTableOptions) -> Result<Vec<Vec<Value>>, String> {
     let columns = options.check().map_err(|mut errors| errors.swap_remove(0).message)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| format!("cannot start a runtime: {error}"))?.block_on(async {
+    lookup::block_on(async {
         let connection = relocation::connect(&options.url, options.password.as_ref()).await.map_err(|it| it.message)?;
-        let rows = tokio::time::timeout(TIMEOUT, read(&connection, &options.select(&columns), &columns)).await;
-        rows.unwrap_or_else(|_| Err(format!("no result within {} s", TIMEOUT.as_secs())))
-            .map_err(|cause| format!("cannot load the table from PostgreSQL at {}: {cause}", connection.address))
+        let server = format!("PostgreSQL at {}", connection.address);
+        lookup::read_in_time(&server, read(&connection, &options.select(&columns), &columns)).await
     })
 }
 
@@ -130,21 +109,16 @@ async fn read(connection: &Connection, select: &str, columns: &[Column]) -> Resu
     );
     client.batch_execute(&begin).await.map_err(failed)?;
     let mut stream = pin!(client.query_typed_raw(select, std::iter::empty::<(i32, Type)>()).await.map_err(failed)?);
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut loaded = Loaded::default();
     while let Some(row) = stream.try_next().await.map_err(failed)? {
         let cell = |(index, column): (usize, &Column)| {
             value(&row, index, column.data_type).map_err(|cause| format!("column `{}`: {cause}", column.name))
         };
-        let row: Vec<Value> = columns.iter().enumerate().map(cell).collect::<Result<_, _>>()?;
-        bytes += size_of_val(&row) + row.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum::<usize>();
-        if bytes > MAX_BYTES {
-            return Err(format!("the rows take more than {} MiB; select fewer with `query`", MAX_BYTES >> 20));
-        }
-        rows.push(row);
+        loaded.push(columns.iter().enumerate().map(cell).collect::<Result<_, _>>()?)?;
     }
     // A pooler discards a server connection whose client leaves during a transaction.
     client.batch_execute("COMMIT").await.map_err(failed)?;
-    Ok(rows)
+    Ok(loaded.rows)
 }
 
 fn value(row: &Row, index: usize, data_type: DataType) -> Result<Value, String> {

@@ -11,7 +11,8 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
 use super::encode::{self, Format};
-use super::fault::Cause;
+use super::fault;
+use crate::database::held::Cause;
 
 /// Deferred constraints are checked after each statement, so that their errors can be traced to a row. At a stricter
 /// isolation level, the transaction would not see a change to the table for which it had to wait.
@@ -128,7 +129,7 @@ impl Writer {
     /// Classifies an error from one of this writer's statements.
     pub(super) fn cause(&self, error: &Error) -> Cause {
         let is_written = |name: &str| self.input.iter().any(|column| column.name == name);
-        error.as_db_error().map_or(Cause::Target, |details| Cause::of(details, is_written))
+        error.as_db_error().map_or(Cause::Target, |details| fault::cause(details, is_written))
     }
 }
 
@@ -211,7 +212,7 @@ fn numbered(count: usize, item: impl Fn(usize) -> String) -> String {
 pub(super) async fn end_attempt(client: &Client, result: Result<(), Error>) -> Result<Option<Error>, Error> {
     match result {
         Ok(()) => client.batch_execute("RELEASE part; SAVEPOINT part").await.map(|()| None),
-        Err(error) if error.as_db_error().is_none_or(|it| Cause::of(it, |_| true) == Cause::Target) => Err(error),
+        Err(error) if error.as_db_error().is_none_or(|it| fault::cause(it, |_| true) == Cause::Target) => Err(error),
         Err(error) => client.batch_execute("ROLLBACK TO part").await.map(|()| Some(error)),
     }
 }

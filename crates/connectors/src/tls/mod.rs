@@ -8,6 +8,7 @@ mod options;
     feature = "http",
     feature = "http-ingest",
     feature = "mqtt",
+    feature = "mysql",
     feature = "nats",
     feature = "postgres",
     feature = "redis",

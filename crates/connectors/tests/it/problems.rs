@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use squall::{Column, Options, ProblemKind, ServerAddress, Slot, SourceSettings, TopologyBuilder};
 use squall_component::metrics::ComponentStatus;
 use squall_runtime::MonitorExt as _;
-use squall_test_servers::{Alertmanager, Broker, Kafka, Port, Postgres, S3, SchemaRegistry, wait_for};
+use squall_test_servers::{Alertmanager, Broker, Kafka, Mysql, Port, Postgres, S3, SchemaRegistry, wait_for};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -163,6 +163,7 @@ fn a_closed_port_is_unreachable() {
         Run::idle_sink(redis),
         Run::source(json!({ "type": "postgres-cdc", "url": database, "table": "t", "key": ["id"] })),
         Run::idle_sink(json!({ "type": "postgres", "url": database, "table": "t" })),
+        Run::idle_sink(json!({ "type": "mysql", "url": format!("mysql://root@{address}/test"), "table": "t" })),
         Run::source(bucket(&http, json!({}))),
         Run::idle_sink(bucket(&http, json!({}))),
         Run::source(json!({ "type": "sse", "url": http })),
@@ -224,6 +225,18 @@ fn postgres_refuses_a_password_a_table_or_a_host() {
     wait_for("the new rules", || server.try_psql_at(&with_password, "SELECT 1").err().ok_or("the login works"));
     for run in runs(json!({})) {
         run.fails(&ProblemKind::HostRefused);
+    }
+}
+
+/// A case of the tests that share a MySQL server.
+pub fn mysql_refuses_a_password_or_a_table(server: &Mysql) {
+    server.sql("CREATE TABLE problems (id bigint PRIMARY KEY)");
+    let sink = json!({ "type": "mysql", "url": server.url(), "table": "problems", "key": ["id"] });
+    Run::idle_sink(sink.clone()).opens(None);
+
+    let untrusted = format!("{}?ssl-ca={}", server.url(), server.certificates().other_ca.display());
+    for mistake in [json!({ "password": "wrong" }), json!({ "table": "missing" }), json!({ "url": untrusted })] {
+        Run::idle_sink(with(sink.clone(), mistake)).is_refused_for_good();
     }
 }
 

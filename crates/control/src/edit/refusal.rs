@@ -21,7 +21,9 @@ pub enum UnsafeEdit {
     #[error("cannot rebuild: {0}")]
     CannotRebuild(#[from] Obstacle),
     /// `--delete-stale` would have no effect.
-    #[error("--delete-stale has no effect, because no PostgreSQL or Redis sink with a key gets a complete result")]
+    #[error(
+        "--delete-stale has no effect, because no PostgreSQL, MySQL or Redis sink with a key gets a complete result"
+    )]
     NothingComplete,
     /// A rollback would cross a rebuild.
     #[error("a rebuild has replaced the state of that version")]

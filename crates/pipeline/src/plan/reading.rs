@@ -13,7 +13,7 @@ use crate::keys::Emit;
 use crate::model::{Component, DeclaredResult, Kind, Pipeline};
 
 const CHOICES: &str = "set format = \"debezium-json\" for its changes, or emit = \"final\" for the last result of input \
-                       that ends; or write to PostgreSQL or Redis with a `key`, or to Kafka with emit = \"upsert\"";
+                       that ends; or write to PostgreSQL, MySQL or Redis with a `key`, or to Kafka with emit = \"upsert\"";
 
 /// The form in which a component gets the changes of its input.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ impl Reading {
     ) -> Result<Option<Self>, OptionError> {
         let is_log = node.get("format").and_then(Node::as_text) == Some("debezium-json");
         if emit == Some(Emit::Upsert) && (is_log || !connector.can_delete()) {
-            let message = "only PostgreSQL, Redis and Kafka can upsert, with a `key` and without debezium-json";
+            let message = "only PostgreSQL, MySQL, Redis and Kafka can upsert, with a `key` and without debezium-json";
             return Err(OptionError::new("emit", message));
         }
         let Some(schema) = inputs.iter().find(|schema| schema.is_updating()) else { return Ok(None) };

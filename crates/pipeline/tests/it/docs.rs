@@ -124,3 +124,11 @@ fn the_schema_lists_each_connector_with_the_common_keys() {
     assert!(kafka["properties"]["rate"]["anyOf"][1]["pattern"].is_string());
     assert!(!schema.to_string().contains("$ref"));
 }
+
+#[test]
+fn the_recipe_for_mysql_is_a_valid_pipeline() {
+    let page = include_str!("../../../../docs/recipes/mysql-changes.md");
+    let pipeline = page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0;
+
+    assert_eq!(crate::valid(pipeline, &[]).outline().warnings, [""; 0]);
+}

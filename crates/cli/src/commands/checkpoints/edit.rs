@@ -17,7 +17,7 @@ pub struct EditArgs {
     /// With --rebuild: replay Kafka topics only from this time or age, such as 2026-03-01 or 24h
     #[arg(long, value_name = "TIME", requires = "rebuild", conflicts_with = "delete_stale", value_parser = since)]
     since: Option<Timestamp>,
-    /// After a rebuild or a first load, delete the keys in PostgreSQL and Redis targets that the result lacks
+    /// After a rebuild or a first load, delete the keys in PostgreSQL, MySQL and Redis targets that the result lacks
     #[arg(long)]
     pub delete_stale: bool,
 }

@@ -37,7 +37,7 @@ pub(super) fn longer_copy_is_not_read_again(subject: &dyn Subject, replace: impl
 }
 
 /// A fault of the target holds rows and rejects none. `set_broken` makes a job's target refuse every row, or repairs it.
-#[cfg(any(feature = "nats", feature = "postgres", feature = "redis"))]
+#[cfg(any(feature = "mysql", feature = "nats", feature = "postgres", feature = "redis"))]
 pub(super) fn refusing_target_holds_rows(sinks: &[&dyn Subject], set_broken: impl Fn(&Job, bool)) {
     let mut jobs = Jobs::create(sinks, "refusing_target");
     jobs.send(0..1).start().receive(0..1).wait_for_acks(1);

@@ -16,6 +16,8 @@ mod formats;
 pub mod idleness;
 #[cfg(any(feature = "kafka", feature = "nats", feature = "redis"))]
 mod loss;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "s3")]
 mod s3;
 mod subjects;

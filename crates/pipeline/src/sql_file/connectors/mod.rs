@@ -5,8 +5,11 @@
 mod datagen;
 mod files;
 mod formats;
+mod jdbc;
 mod kafka;
 mod kafka_client;
+mod login;
+mod mysql;
 mod postgres;
 pub(super) mod shape;
 
@@ -32,6 +35,11 @@ fn connector(table: &Table, options: &mut Options<'_>) -> Option<&'static str> {
         let help = "add WITH ('connector' = ...), or use CREATE VIEW for an intermediate result";
         options.refuse(&table.name.span, format!("the table `{}` has no connector", table.name.text), help);
     }
+    if let Some(option) = options.get(&["connector"]).filter(|option| option.value.is("mysql-cdc")) {
+        let help = "read Debezium's events from Kafka, as docs/recipes/mysql-changes.md shows";
+        options.refuse(&option.value.span, "the connector `mysql-cdc` is not supported", help);
+        return None;
+    }
     options.choice(&["connector"], &CONNECTORS)
 }
 
@@ -41,7 +49,7 @@ pub(super) fn source(table: &Table, is_temporal: bool, options: &mut Options<'_>
     let reading = match connector {
         name @ ("kafka" | "upsert-kafka") => kafka::source(table, name == "upsert-kafka", options),
         "filesystem" => files::source(table, options),
-        "jdbc" | "postgres" => postgres::lookup(table, is_temporal, options),
+        "jdbc" | "postgres" => jdbc::lookup(table, is_temporal, options),
         "postgres-cdc" => postgres::changes(table, options),
         "datagen" => datagen::source(table, options),
         name => {
@@ -66,7 +74,7 @@ pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Option<Writing> 
     let mut writing = match connector(table, options)? {
         name @ ("kafka" | "upsert-kafka") => kafka::sink(table, name == "upsert-kafka", options),
         "filesystem" => files::sink(table, options),
-        "jdbc" | "postgres" => postgres::sink(table, options),
+        "jdbc" | "postgres" => jdbc::sink(table, options),
         "print" | "stdout" => print(table, options),
         "blackhole" => {
             options.set("type", "file");

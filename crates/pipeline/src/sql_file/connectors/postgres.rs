@@ -1,30 +1,10 @@
-//! Translates the `jdbc`, `postgres` and `postgres-cdc` connectors.
+//! Translates the connection to PostgreSQL, and the `postgres-cdc` connector.
 
-use std::time::Duration;
-
-use squall::DataType;
-
-use super::shape::{self, Reading, SourceKind, Updates, Writing};
+use super::login::{self, TABLE_NAME, URL, encode};
+use super::shape::{self, Reading, SourceKind};
 use crate::sql_file::options::Options;
 use crate::sql_file::syntax::ast::{Dialect, Table, Word};
-use crate::sql_file::text::identifier;
 
-const URL: [&str; 2] = ["url", "jdbc.url"];
-const USER: [&str; 2] = ["username", "user"];
-/// The interval at which a lookup table is loaded again, unless its cache has an expiry.
-const REFRESH: Duration = Duration::from_secs(10);
-
-const JDBC_TUNING: [&str; 9] = [
-    "connection.max-retry-timeout",
-    "lookup.cache",
-    "lookup.cache.max-rows",
-    "lookup.max-retries",
-    "lookup.partial-cache.max-rows",
-    "scan.auto-commit",
-    "scan.fetch-size",
-    "sink.buffer-flush.*",
-    "sink.max-retries",
-];
 const CDC_TUNING: [&str; 8] = [
     "changelog-mode",
     "connect.*",
@@ -41,21 +21,12 @@ fn connect(table: &Table, options: &mut Options<'_>) -> Word {
     let mut schema = options.text(&["schema-name", "schema.name", "schema"]).map(|schema| schema.text.clone());
     let is_jdbc = table.option("connector").is_some_and(|connector| connector.value.is("jdbc"));
 
-    if let Some(secret) = options.get(&URL).filter(|url| url.reference.is_some()) {
-        options.set("url", secret);
-        USER.iter().for_each(|name| options.unsupported(name, "put the user in the secret's postgres:// URL"));
-    } else {
+    login::write(options, "postgres", |options| {
         let has_url = is_jdbc || options.get(&URL).is_some();
-        let (base, mut parameters) = if has_url { from_jdbc(&mut schema, options) } else { from_host(options) };
-        parameters.extend(options.text(&USER).map(|user| format!("user={}", encode(&user.text))));
+        if has_url { from_jdbc(&mut schema, options) } else { from_host(options) }
+    });
 
-        // A URL counts as a secret. Its place is empty, so that the host stays visible in errors and stored text.
-        let url = format!("{}?{}", base.text, parameters.join("&"));
-        options.set("url", &Word::new(url.trim_end_matches('?'), &(base.span.start..base.span.start)));
-    }
-    options.copy(&["password"], "password");
-
-    let mut name = options.require(&["table-name", "table.name", "table"]);
+    let mut name = options.require(&TABLE_NAME);
     if let Some(schema) = schema.filter(|_| !name.text.contains('.')) {
         name.text = format!("{schema}.{}", name.text);
     }
@@ -67,7 +38,9 @@ fn from_jdbc(schema: &mut Option<String>, options: &mut Options<'_>) -> (Word, V
     let Word { text, span } = options.require(&URL);
     let url = text.strip_prefix("jdbc:").unwrap_or(&text);
     if !url.is_empty() && !url.starts_with("postgresql://") && !url.starts_with("postgres://") {
-        options.refuse(&span, "only PostgreSQL is supported", "write jdbc:postgresql://HOST:5432/DATABASE");
+        let help =
+            "write jdbc:postgresql://HOST:5432/DATABASE, or jdbc:mysql://HOST:3306/DATABASE for the connector jdbc";
+        options.refuse(&span, "only PostgreSQL and MySQL are supported", help);
     }
 
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
@@ -101,16 +74,8 @@ fn from_host(options: &mut Options<'_>) -> (Word, Vec<String>) {
     (Word::new(url, &host.span), Vec::from_iter(mode.map(|mode| format!("sslmode={}", encode(mode)))))
 }
 
-/// Percent-encodes a part of a URL.
-fn encode(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
-}
-
 /// Returns a name as the server reads it. Flink's JDBC connector sends names without quotes.
-fn folded(table: &Table, name: &str) -> String {
+pub(super) fn folded(table: &Table, name: &str) -> String {
     let fold = |part: &str| match part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(quoted) => quoted.to_owned(),
         None if table.dialect == Dialect::Flink => part.to_ascii_lowercase(),
@@ -119,64 +84,13 @@ fn folded(table: &Table, name: &str) -> String {
     Vec::from_iter(name.split('.').map(fold)).join(".")
 }
 
-fn jdbc(table: &Table, options: &mut Options<'_>) -> Word {
+/// Writes the keys that select the server of a `jdbc` or `postgres` table, and returns the name of the table.
+pub(super) fn jdbc(table: &Table, options: &mut Options<'_>) -> Word {
     options.set("type", "postgres");
     options.choice(&["driver"], &["org.postgresql.Driver"]);
-    options.ignore(&JDBC_TUNING);
 
     let name = connect(table, options);
     Word::new(folded(table, &name.text), &name.span)
-}
-
-pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Writing {
-    let name = jdbc(table, options);
-    options.set("table", &name);
-
-    let mut key = shape::key(table, &["primary_key"], options);
-    match table.option("type") {
-        Some(kind) if kind.value.is("append-only") => key.clear(),
-        Some(kind) if kind.value.is("upsert") && key.is_empty() => shape::refuse_missing_key(table, options),
-        _ => {}
-    }
-
-    let mut writing = Writing::new(table, if key.is_empty() { Updates::Refused } else { Updates::Upserted });
-    writing.key = key.iter().map(|column| folded(table, &column.name.text)).collect();
-    writing.columns.iter_mut().for_each(|column| column.name = folded(table, &column.name));
-    writing
-}
-
-pub(super) fn lookup(table: &Table, is_temporal: bool, options: &mut Options<'_>) -> Reading {
-    let name = jdbc(table, options);
-
-    let mut columns = Vec::new();
-    for (column, declared) in table.physical() {
-        options.set(&format!("fields.{}", column.field()), declared.to_string());
-
-        let mut value = identifier(&folded(table, &column.name.text));
-        let item = declared.data_type.item().unwrap_or(declared.data_type);
-        if matches!(item, DataType::Decimal { .. }) && !table.is_in_key(column) {
-            // The server rounds to the declared scale.
-            value = format!("CAST({value} AS {declared})");
-        }
-        columns.push(format!("{value} AS {}", identifier(&column.field())));
-    }
-    let from = Vec::from_iter(name.text.split('.').map(identifier)).join(".");
-    options.set("query", format!("SELECT {} FROM {from}", columns.join(", ")));
-
-    // Without `FOR SYSTEM_TIME`, Flink also reads the table only once.
-    match options.duration(&["lookup.partial-cache.expire-after-write", "lookup.cache.ttl"]) {
-        _ if !is_temporal => {}
-        Some(expiry) => options.set("refresh", expiry),
-        None => {
-            options.set("refresh", REFRESH);
-            options.warnings.push(format!(
-                "is loaded every {}s, and not queried for each row; set 'lookup.partial-cache.expire-after-write' to \
-                 choose the interval",
-                REFRESH.as_secs()
-            ));
-        }
-    }
-    Reading { kind: SourceKind::Lookup, ..Reading::default() }
 }
 
 pub(super) fn changes(table: &Table, options: &mut Options<'_>) -> Reading {

@@ -77,3 +77,22 @@ fn an_mqtt_source_is_recognised_by_its_topics() {
 
     assert!(review(&released(&text), &Version::of(&text).plan, Choices::default()).unwrap().is_unchanged);
 }
+
+/// Checkpoints store the target, so its spelling must never change.
+#[test]
+fn a_mysql_sink_is_known_by_its_database_and_table() {
+    let text = LOG.replace("postgres", "mysql");
+    let old = Version::of(&text);
+
+    let plan = serde_json::to_value(&old.plan).unwrap();
+    let sink = plan["nodes"].as_array().unwrap().iter().find(|node| node["name"] == "out").unwrap();
+    assert_eq!([&sink["kind"], &sink["target"], &sink["database"]], ["mysql", "totals", "shop"]);
+
+    for url in ["'mariadb://other@standby:3307/shop?ssl-mode=required'", "{ env = 'SQUALL_SECRET_URL' }"] {
+        assert!(old.edit(&text.replace("\"mysql://u:first@h/shop\"", url), &[]).0.is_unchanged, "{url}");
+    }
+    for (from, to) in [("h/shop", "h/other"), ("table = \"totals\"", "table = 'other.totals'")] {
+        let is_unchanged = old.review(&text.replace(from, to), &[]).is_ok_and(|(review, _)| review.is_unchanged);
+        assert!(!is_unchanged, "{to}");
+    }
+}

@@ -33,6 +33,22 @@ fn options_are_refused_by_name() {
 }
 
 #[test]
+fn unsupported_databases_and_parameters_are_refused() {
+    let read = |options: &str| format!("CREATE TABLE t (k INT PRIMARY KEY) WITH ({options}); SELECT * FROM t");
+    assert_refused(&read("'connector' = §'mysql-cdc', 'hostname' = 'db'"), "`mysql-cdc` is not supported");
+
+    for (url, cause) in [
+        ("jdbc:oracle:thin:@127.0.0.1:1:db", "only PostgreSQL and MySQL"),
+        ("jdbc:mysql://127.0.0.1:1/db?user=me&sessionVariables=a", "unknown parameter `sessionVariables`"),
+    ] {
+        let sink =
+            format!("CREATE TABLE o (k STRING) WITH ('connector' = 'jdbc', 'url' = '{url}', 'table-name' = 'o');");
+        let invalid = parse(&format!("{}{sink} INSERT INTO o SELECT k FROM s", topic("", ""))).err().unwrap();
+        assert!(invalid.problems()[0].message.contains(cause), "{invalid}");
+    }
+}
+
+#[test]
 fn columns_are_checked() {
     for (columns, cause) in [
         ("x §STRNG", "unknown type"),

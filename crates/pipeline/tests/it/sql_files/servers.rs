@@ -1,6 +1,6 @@
-//! Runs scripts against Kafka and PostgreSQL.
+//! Runs scripts against Kafka, PostgreSQL and MySQL.
 
-use squall_test_servers::{Kafka, Postgres, wait_for};
+use squall_test_servers::{Kafka, Mysql, Postgres, wait_for};
 
 use super::results::{CSV_IN, CSV_OUT, run};
 use super::valid;
@@ -97,4 +97,30 @@ fn postgres_tables_round_decimals_and_take_the_chosen_group() {
 
     stopper.stop();
     assert!(running.join().unwrap().is_success());
+}
+
+#[test]
+fn mysql_tables_are_joined_and_upserted() {
+    let mysql = Mysql::start();
+    mysql.sql(
+        "CREATE TABLE Rates (k int PRIMARY KEY, `order` decimal(9, 3)); INSERT INTO Rates VALUES (1, 1.005);
+         CREATE TABLE Totals (k int PRIMARY KEY, total int)",
+    );
+    let table = |name: &str, columns: &str| {
+        format!(
+            "CREATE TABLE {name} (k INT, {columns}, PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'jdbc',
+               'url' = 'jdbc:mysql://{}/test?useSSL=false', 'username' = 'root', 'table-name' = '{name}');",
+            mysql.address()
+        )
+    };
+
+    let script = format!(
+        "CREATE TABLE s (k INT, v INT) {CSV_IN}; {}{}
+         CREATE TABLE o {CSV_OUT} AS SELECT DISTINCT `order` FROM s JOIN Rates USING (k);
+         INSERT INTO Totals SELECT k, sum(v) FROM s GROUP BY k",
+        table("Rates", "`order` DECIMAL(5, 2)"),
+        table("Totals", "total INT")
+    );
+    assert_eq!(run(&script, "1,10\n2,20\n1,30\n"), ["1.01"]);
+    assert_eq!(mysql.sql("SELECT * FROM Totals ORDER BY k"), "1|40\n2|20");
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use squall_pipeline::Attachment;
 use squall_types::topology::Topology;
 use squall_types::topology::settings::PIPELINE;
 
@@ -203,4 +204,34 @@ fn a_topic_with_raw_keys_can_be_joined_by_time() {
         KAFKA.replace("'kafka'", "'upsert-kafka'")
     );
     assert_document(&(topic("WATERMARK FOR ts AS ts", "") + &rates), &["key = [message-key]"]);
+}
+
+#[test]
+fn a_jdbc_url_or_driver_selects_mysql() {
+    let script = |options: &str| {
+        format!(
+            "{} CREATE TABLE o (Shop STRING PRIMARY KEY) WITH ('connector' = 'jdbc', 'table-name' = 'Totals', {options});
+             INSERT INTO o SELECT k FROM s",
+            topic("", "")
+        )
+    };
+    let secret = script("'url' = '{{ SQUALL_SECRET_DB }}', 'driver' = 'com.mysql.cj.jdbc.Driver'");
+    assert_document(&secret, &["type = mysql", "table = Totals", "key = [Shop]"]);
+
+    for (parameters, expected) in [
+        ("useSSL=false&rewriteBatchedStatements=true&serverTimezone=UTC", "?ssl-mode=disabled&user=me"),
+        ("useSSL=true&requireSSL=true", "?ssl-mode=required&user=me"),
+        ("requireSSL=true&verifyServerCertificate=true", "?ssl-mode=verify_identity&user=me"),
+        ("useSSL=false&sslMode=VERIFY_IDENTITY", "?ssl-mode=VERIFY_IDENTITY&user=me"),
+    ] {
+        let script = script(&format!("'url' = 'jdbc:mysql://127.0.0.1:1/db?{parameters}', 'username' = 'me'"));
+        let [(_, Attachment::Secret(secrets))] = &compile(&script).deployment.attachments[..] else { panic!("no URL") };
+
+        let secrets = String::from_utf8_lossy(secrets);
+        assert!(secrets.contains(&format!("\"mysql://127.0.0.1:1/db{expected}\"")), "{secrets}");
+    }
+
+    let zoned = script("'url' = 'jdbc:mariadb://127.0.0.1:1/db?user=me&serverTimezone=Asia/Shanghai'");
+    let warnings = valid(&zoned).outline().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("TIMESTAMP columns in UTC")), "{warnings:?}");
 }

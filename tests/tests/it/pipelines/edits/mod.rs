@@ -1,10 +1,11 @@
 //! Edits and rebuilds of pipelines between real servers.
 
 mod logs;
+mod mysql;
 mod random;
 mod tables;
 
-use squall_test_servers::{Broker, Kafka, Postgres, S3, wait_for};
+use squall_test_servers::{Broker, Kafka, Mysql, Postgres, S3, wait_for};
 
 use super::cdc::{Database, Run};
 
@@ -36,6 +37,11 @@ fn tables_are_rebuilt_and_reconciled() {
     tables::rejected_rows_prevent_a_deletion(&postgres);
     tables::a_replaced_target_is_reported_until_a_rebuild(&postgres);
     tables::stale_rows_of_tied_tables_are_deleted(&postgres);
+}
+
+#[test]
+fn mysql_tables_follow_and_are_reconciled() {
+    mysql::run_all(&Postgres::start(), &Mysql::start());
 }
 
 #[test]
@@ -88,6 +94,12 @@ fn objects_are_replayed_unless_they_have_changed() {
 
 mod soak {
     use super::*;
+
+    #[test]
+    #[ignore = "soak"]
+    fn mariadb_tables_follow_and_are_reconciled() {
+        mysql::run_all(&Postgres::start(), &Mysql::start_mariadb());
+    }
 
     #[test]
     #[ignore = "soak"]

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use squall_test_servers::{Alertmanager, wait_for};
+use squall_test_servers::{Alertmanager, Mysql, wait_for};
 use squall_tests::whole::Whole;
 
 use super::site::Site;
@@ -57,6 +57,8 @@ enum Output {
     Table,
     Alerts(Box<Alertmanager>),
     Folder(PathBuf),
+    /// The table `passage`.
+    Mysql(Box<Mysql>),
 }
 
 /// A pipeline that carries the IDs in the file of `spout.feed` through the tested connectors to its output.
@@ -221,6 +223,9 @@ impl<'a> Running<'a> {
                 let ids = self.site.postgres.psql(&format!("SELECT id FROM {}_result", self.case.name));
                 ids.lines().map(|id| id.parse().unwrap()).collect()
             }
+            Output::Mysql(server) => {
+                server.sql("SELECT id FROM passage").lines().map(|id| id.parse().unwrap()).collect()
+            }
             Output::Alerts(server) => {
                 let alerts: Vec<Value> = serde_json::from_str(&server.alerts().unwrap()).unwrap();
                 alerts.iter().map(|alert| alert["labels"]["id"].as_str().unwrap().parse().unwrap()).collect()
@@ -342,6 +347,12 @@ mod soak {
     #[ignore = "soak"]
     fn lookup_table() {
         on_new_site(table::lookup_table);
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn mysql() {
+        on_new_site(table::mysql);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
-use squall_test_servers::{Alertmanager, Broker, Kafka, Port, S3, SchemaRegistry};
+use squall_test_servers::{Alertmanager, Broker, Kafka, Mysql, Port, S3, SchemaRegistry};
 
 use super::web::{TOKEN, WebServer};
 use super::{Case, Output, Site, with};
@@ -69,6 +69,37 @@ pub fn lookup_table(site: &Site) -> Case {
     for (option, wrong) in missing_in_postgres(site) {
         case.edit("table.known", option, wrong, "does not exist");
     }
+    case
+}
+
+/// Returns the case of the MySQL sink and lookup table.
+pub fn mysql(site: &Site) -> Case {
+    let server = Mysql::start();
+    let known = Vec::from_iter((0..10_000).map(|id| format!("({id})"))).join(",");
+    server.sql(&format!(
+        "CREATE TABLE passage (id bigint PRIMARY KEY); CREATE TABLE known (id bigint); INSERT INTO known VALUES {known};
+         CREATE DATABASE other; CREATE TABLE other.passage LIKE passage; CREATE TABLE other.known LIKE known;
+         CREATE USER plant@localhost IDENTIFIED BY 'correct-horse'; GRANT ALL ON *.* TO plant@localhost"
+    ));
+    let url = |address: &str, database: &str| format!("mysql://plant@{address}/{database}");
+    let login = json!({ "type": "mysql", "url": url(&server.address(), "test"), "password": "correct-horse" });
+
+    let mut case = Case::new("mysql");
+    case.add("spout.feed", case.feed(site));
+    case.add("table.known", with(login.clone(), json!({ "table": "known", "fields": { "id": "int" } })));
+    case.add("bolt.joined", json!({ "sql": "SELECT feed.id FROM feed JOIN known ON feed.id = known.id" }));
+    case.add(SINK, with(login, json!({ "input": "joined", "table": "passage", "key": ["id"] })));
+
+    let closed = closed();
+    for component in [SINK, "table.known"] {
+        case.edit(component, "/url", url(&closed, "test"), &closed);
+        case.edit(component, "/url", url(&server.address(), "missing"), "Unknown database");
+        case.edit(component, "/table", "missing", "exist");
+        case.secret(component, "/password", "wrong", "authentication failed");
+    }
+    case.secret(SINK, "/url", &url(&server.address(), "other"), "instead of `test`");
+
+    case.output = Output::Mysql(Box::new(server));
     case
 }
 

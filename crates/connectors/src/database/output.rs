@@ -5,24 +5,24 @@ use squall::{SinkError, StagedParts};
 use crate::marker::StagedRows;
 
 /// The rows of one task.
-pub(super) enum Output<'a> {
+pub(crate) enum Output<'a> {
     Whole(&'a StagedRows),
     Parts(&'a mut StagedParts<StagedRows>),
 }
 
 impl Output<'_> {
-    pub(super) async fn part(&mut self, index: usize) -> Result<Option<&StagedRows>, SinkError> {
+    pub(crate) async fn part(&mut self, index: usize) -> Result<Option<&StagedRows>, SinkError> {
         match self {
             Self::Whole(staged) => Ok((index == 0).then_some(*staged)),
             Self::Parts(parts) => parts.get(index).await,
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Whole(staged) if staged.is_empty())
     }
 
-    pub(super) fn reborrow(&mut self) -> Output<'_> {
+    pub(crate) fn reborrow(&mut self) -> Output<'_> {
         match self {
             Self::Whole(staged) => Output::Whole(staged),
             Self::Parts(parts) => Output::Parts(parts),
