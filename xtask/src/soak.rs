@@ -14,6 +14,8 @@ pub enum Step {
     Checkpoints,
     /// Kills and silent faults while `postgres-cdc` follows pgbench.
     Cdc,
+    /// Kills while the `changes` bolt feeds a webhook on a cluster, and an index of OpenSearch.
+    Changes,
     /// Three hundred random edits and rebuilds on a cluster, and every wrong option and secret of every connector.
     Edits,
     /// Silent faults in a cluster with TLS, whose checkpoints and output are in S3.
@@ -88,6 +90,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Checkpoints) {
         steps.run("bucket", || cluster_tests("fleet::bucket::soak::"));
+    }
+    if wanted(Step::Changes) {
+        steps.run("changes", || cluster_tests("pipelines::changes::soak::"));
     }
     if wanted(Step::Edits) {
         steps.run("edits", || cluster_tests("pipelines::edits::soak::"));

@@ -98,7 +98,7 @@ mod window;
 
 pub use call::{BatchCaller, BatchFunction};
 pub use changes::{BEFORE, CHANGES, DELETED, Delivery, OP, WEIGHT, add_delivery};
-pub use changes::{UpsertTable, add_upsert_router, add_upserts};
+pub use changes::{ChangesOptions, UpsertTable, add_upsert_router, add_upserts};
 pub use clock::StoppedClock;
 pub use computed_time::computed_event_time;
 pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};

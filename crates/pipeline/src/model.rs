@@ -1,13 +1,13 @@
 //! A checked pipeline file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use squall::{Checkpoints, Column};
 use squall_connectors::facts::{SinkFacts, SourceFacts};
-use squall_operators::{Operator, ResultInput};
+use squall_operators::{Delivery, Operator, ResultInput};
 use squall_sql::{Notes, Query, Revision, StreamSchema, physical};
 use squall_types::result::Layout;
 
@@ -131,6 +131,20 @@ pub(crate) fn owner(name: &str) -> &str {
     name.split_once('.').map_or(name, |(owner, _)| owner)
 }
 
+/// Returns the components whose default streams lead to `streams`. It does not follow rejected and late rows.
+pub(crate) fn producers<'a>(components: &'a [Component], streams: &[String]) -> Vec<&'a Component> {
+    let mut streams = BTreeSet::from_iter(streams);
+    let mut found = Vec::new();
+
+    for component in components.iter().rev() {
+        if streams.contains(&component.id) {
+            streams.extend(&component.inputs);
+            found.push(component);
+        }
+    }
+    found
+}
+
 impl Component {
     /// Returns the name of the file's section that holds the component.
     pub fn section(&self) -> &'static str {
@@ -152,6 +166,12 @@ impl Component {
             Kind::Result(_) => true,
             Kind::Sink { .. } | Kind::View(_) => false,
         }
+    }
+
+    /// Returns `true` for a bolt that emits the changes of its input as ordinary rows. Its last column is their version.
+    pub fn emits_change_rows(&self) -> bool {
+        let Kind::Operator(operators) = &self.kind else { return false };
+        operators.reading.as_ref().is_some_and(|reading| reading.delivery == Delivery::Log)
     }
 
     /// Returns `true` for a query whose `ORDER BY` has no effect.

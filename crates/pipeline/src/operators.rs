@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 use squall_operators::{
-    AlertOptions, AnomalyOptions, DedupeOptions, LearnOptions, OnnxOptions, Operator, OperatorError, OperatorInput,
-    OperatorOptions, PatternOptions,
+    AlertOptions, AnomalyOptions, ChangesOptions, DedupeOptions, LearnOptions, OnnxOptions, Operator, OperatorError,
+    OperatorInput, OperatorOptions, PatternOptions,
 };
 use squall_subprocess::{PythonOptions, ShellOptions};
 
@@ -32,9 +32,10 @@ const fn operator<T: OperatorOptions + 'static>() -> OperatorType {
     }
 }
 
-pub(crate) const OPERATORS: [OperatorType; 8] = [
+pub(crate) const OPERATORS: [OperatorType; 9] = [
     operator::<AlertOptions>(),
     operator::<AnomalyOptions>(),
+    operator::<ChangesOptions>(),
     operator::<DedupeOptions>(),
     operator::<LearnOptions>(),
     operator::<OnnxOptions>(),

@@ -9,6 +9,8 @@ use crate::process::run;
 const DEBEZIUM_VERSION: &str = "3.6.1.Final";
 const KAFKA_VERSION: &str = "4.3.1";
 const MYSQL_VERSION: &str = "9.6";
+/// Later major versions need Java 21.
+const OPENSEARCH_VERSION: &str = "2.19.6";
 const SEAWEEDFS_VERSION: &str = "4.18";
 const STORM_VERSION: &str = "2.8.0";
 /// The folder in the cache that has Debian's PostgreSQL packages, for a user who cannot install them.
@@ -219,6 +221,14 @@ pub(crate) fn debezium() -> PathBuf {
     let _lock = lock("debezium");
     java_compiler();
     maven_install("debezium", DEBEZIUM_VERSION, include_str!("debezium.pom.xml"))
+}
+
+/// Installs Java with its compiler, `curl` and OpenSearch, and returns OpenSearch's class path.
+pub(crate) fn opensearch() -> PathBuf {
+    let _lock = lock("opensearch");
+    java_compiler();
+    require("curl", "curl");
+    maven_install("opensearch", OPENSEARCH_VERSION, include_str!("opensearch.pom.xml"))
 }
 
 /// Returns the path of SeaweedFS's `weed`: conda-forge's build, or else the one on the `PATH`.

@@ -217,12 +217,13 @@ impl Endpoint {
         self.answer(status, &body)
     }
 
-    /// Like [`send`](Self::send), but applies `check` to a 2xx response. `rows` is the number of the request's rows.
+    /// Like [`send`](Self::send), but applies `check` to a 2xx response. `deletions` says for each of the request's rows
+    /// whether it is a deletion.
     pub async fn send_checked(
         &mut self,
         request: Request<'_>,
         check: &ResponseCheck,
-        rows: usize,
+        deletions: &[bool],
     ) -> Result<Checked, SinkError> {
         let (status, body) = self.exchange(request, MAX_CHECKED_RESPONSE).await?;
         if !status.is_success() {
@@ -233,7 +234,11 @@ impl Endpoint {
         let describe = |cause: &str, body: &[u8]| {
             format!("{host} answered {status}, but {cause}: {:?}", excerpt(body, &self.secrets))
         };
-        let answer_row = |(status, item): (StatusCode, String)| {
+        let answer_row = |((status, item), is_deletion): ((StatusCode, String), &bool)| {
+            if check.excuses(status, *is_deletion) {
+                return Ok(Answer::Accepted);
+            }
+
             let reason = || describe(&format!("a row has the status {status}"), item.as_bytes());
             match self.answer(status, &[]).map_err(|_| refused(reason()))? {
                 Answer::Accepted => Ok(Answer::Accepted),
@@ -241,13 +246,13 @@ impl Endpoint {
             }
         };
 
-        match check.read(&body, rows) {
+        match check.read(&body, deletions.len()) {
             Ok(Outcome::Delivered) => Ok(Checked::Whole(Answer::Accepted)),
             Ok(Outcome::Unexpected) => {
                 let reason = describe("the response differs from `expect`", &body);
                 Ok(Checked::Whole(Answer::Refused(Refusal { reason, is_certain: false })))
             }
-            Ok(Outcome::Items(items)) => Ok(Checked::ByRow(items.into_iter().map(answer_row).collect())),
+            Ok(Outcome::Items(items)) => Ok(Checked::ByRow(items.into_iter().zip(deletions).map(answer_row).collect())),
             Err(cause) => Err(refused(describe(&cause, &body) + "; check the sink's url and options")),
         }
     }

@@ -5,11 +5,15 @@ use serde_json::{Map, Value};
 
 use crate::connector::OptionError;
 
-/// The options `expect` and `item_status`.
+/// The statuses that `delivered_statuses` cannot list, because the server has not stored the row and may do so later.
+const NEVER_DELIVERED: [u16; 6] = [401, 403, 404, 408, 425, 429];
+
+/// The options `expect`, `item_status` and `delivered_statuses`.
 #[derive(Clone)]
 pub(super) struct ResponseCheck {
     expect: Option<Value>,
     item_status: Option<String>,
+    delivered: Vec<u16>,
 }
 
 /// The result that a response reports.
@@ -23,17 +27,33 @@ pub(super) enum Outcome {
 }
 
 impl ResponseCheck {
-    /// Returns `None` if neither option is set.
-    pub fn new(expect: Option<&Map<String, Value>>, item_status: Option<&str>) -> Result<Option<Self>, OptionError> {
+    /// Returns `None` if no option is set.
+    pub fn new(
+        expect: Option<&Map<String, Value>>,
+        item_status: Option<&str>,
+        delivered: &[u16],
+    ) -> Result<Option<Self>, OptionError> {
         if expect.is_some_and(Map::is_empty) {
             return Err(OptionError::new("expect", "`expect` needs at least one value, such as { ok = true }"));
         }
         if item_status.is_some_and(|path| path.split('.').any(str::is_empty)) {
             return Err(OptionError::new("item_status", "invalid path; write one such as \"items.*.status\""));
         }
+        check_delivered(delivered, item_status.is_some()).map_err(|it| OptionError::new("delivered_statuses", it))?;
 
-        let check = Self { expect: expect.cloned().map(Value::Object), item_status: item_status.map(str::to_owned) };
+        let check = Self {
+            expect: expect.cloned().map(Value::Object),
+            item_status: item_status.map(str::to_owned),
+            delivered: delivered.to_vec(),
+        };
         Ok((expect.is_some() || item_status.is_some()).then_some(check))
+    }
+
+    /// Returns `true` if a row's own status, although it is not 2xx, shows that the target needs the row no more.
+    ///
+    /// A repeated deletion finds nothing. For any other row, 404 means that the target itself is missing.
+    pub fn excuses(&self, status: StatusCode, is_deletion: bool) -> bool {
+        self.delivered.contains(&status.as_u16()) || (is_deletion && status == StatusCode::NOT_FOUND)
     }
 
     /// Reads the response to a request with this many rows. The error is the reason why it shows no result.
@@ -60,6 +80,21 @@ impl ResponseCheck {
 
         let is_unexplained = self.expect.is_some() && items.iter().all(|(status, _)| status.is_success());
         Ok(if is_unexplained { Outcome::Unexpected } else { Outcome::Items(items) })
+    }
+}
+
+fn check_delivered(statuses: &[u16], has_item_status: bool) -> Result<(), String> {
+    if !statuses.is_empty() && !has_item_status {
+        return Err("`delivered_statuses` applies to the status of each row; set `item_status` too".to_owned());
+    }
+
+    match statuses.iter().find(|status| !(400..500).contains(*status) || NEVER_DELIVERED.contains(status)) {
+        None => Ok(()),
+        Some(200..300) => Err("a 2xx status always counts as delivered; remove it".to_owned()),
+        Some(404) => {
+            Err("404 already counts as delivered for `delete_body`, and would lose other rows; remove it".into())
+        }
+        Some(status) => Err(format!("a row with the status {status} must be sent again, or it is lost; remove it")),
     }
 }
 
@@ -105,14 +140,14 @@ mod tests {
 
     #[test]
     fn a_response_without_a_result_is_neither_a_success_nor_a_refusal() {
-        let check = ResponseCheck::new(json!({ "a": { "b": 0 }, "ok": true }).as_object(), None).unwrap().unwrap();
+        let check = ResponseCheck::new(json!({ "a": { "b": 0 }, "ok": true }).as_object(), None, &[]).unwrap().unwrap();
         assert_eq!(check.read(br#"{"ok":true,"a":{"b":0,"c":1}}"#, 1), Ok(Outcome::Delivered));
         assert_eq!(check.read(br#"{"ok":false}"#, 1), Ok(Outcome::Unexpected));
         for body in ["", "<html>", "[]", r#"{"ok":true}"#, r#"{"ok":true,"a":{"b":0}"#] {
             assert!(check.read(body.as_bytes(), 1).is_err(), "{body}");
         }
 
-        let check = ResponseCheck::new(None, Some("*")).unwrap().unwrap();
+        let check = ResponseCheck::new(None, Some("*"), &[]).unwrap().unwrap();
         assert_eq!(check.read(b"[200,200]", 2), Ok(Outcome::Items(vec![(StatusCode::OK, String::new()); 2])));
         for body in ["[200]", "[200,200,200]", "[200,true]", "[200,0]", r#"{"b":200,"a":400}"#] {
             assert!(check.read(body.as_bytes(), 2).is_err(), "{body}");

@@ -8,8 +8,8 @@ use reqwest::Method;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
-    Batching, BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Secret, Sink,
-    SinkError, TopologyBuilder, Value,
+    Batching, BoltContext, BoltDeclarer, Column, CommitId, DataType, HealthReporter, OnError, Rejects, Rows, Secret,
+    Sink, SinkError, TopologyBuilder, Value,
 };
 use squall_formats::{EncodeOptions, Encoder, write_json};
 use tokio::time::Instant;
@@ -47,6 +47,12 @@ pub struct HttpSinkOptions {
     /// A template for the body of one row, in which `{{ NAME }}` is a column.
     #[schemars(extend("x-role" = "shape", "x-template" = true))]
     pub body: Option<String>,
+    /// The template that replaces `body` for a row whose `op_column` is `d`.
+    #[schemars(extend("x-role" = "shape", "x-template" = true))]
+    pub delete_body: Option<String>,
+    /// With `delete_body`: the column that has each row's operation. Defaults to `"op"`.
+    #[schemars(extend("x-role" = "shape"))]
+    pub op_column: Option<String>,
     /// The `Content-Type` header, which also selects the escaping in `body`. Defaults to JSON, or to JSON lines.
     #[schemars(extend("x-role" = "tuning"))]
     pub content_type: Option<String>,
@@ -74,6 +80,10 @@ pub struct HttpSinkOptions {
     /// The path of each row's own status in the JSON of a 2xx response, such as `items.*.*.status`.
     #[schemars(extend("x-role" = "tuning"))]
     pub item_status: Option<String>,
+    /// With `item_status`: further statuses of a row that count as delivered, such as `[409]`.
+    #[serde(default)]
+    #[schemars(extend("x-role" = "tuning"))]
+    pub delivered_statuses: Vec<u16>,
 }
 
 /// The method of a sink's requests.
@@ -106,6 +116,8 @@ impl HttpSinkOptions {
             endpoint: EndpointOptions::new(url),
             method: HttpMethod::Post,
             body: None,
+            delete_body: None,
+            op_column: None,
             content_type: None,
             escape_markup: false,
             format: None,
@@ -114,7 +126,39 @@ impl HttpSinkOptions {
             max_hold: None,
             expect: None,
             item_status: None,
+            delivered_statuses: Vec::new(),
         }
+    }
+
+    fn deletions(
+        &self,
+        content_type: &str,
+        can_join: bool,
+        input: &[Column],
+    ) -> Result<Option<Deletions>, OptionError> {
+        let Some(body) = &self.delete_body else {
+            if self.op_column.is_some() {
+                return Err(OptionError::new("op_column", "`op_column` needs `delete_body`"));
+            }
+            return Ok(None);
+        };
+
+        if self.body.is_none() {
+            return Err(OptionError::new("delete_body", "`delete_body` needs `body`"));
+        }
+        if can_join && !body.ends_with('\n') {
+            return Err(OptionError::new("delete_body", "with `batch_size`, `delete_body` must end with a line break"));
+        }
+
+        let op = find_column("op_column", self.op_column.as_deref().unwrap_or("op"), input, &[DataType::Text]);
+        let op = op.map_err(|error| {
+            let message = format!("`delete_body` needs the operation of a `changes` bolt, but {}", error.message);
+            OptionError::new(if self.op_column.is_some() { "op_column" } else { "delete_body" }, message)
+        })?;
+
+        let template = Template::new(body, content_type, self.escape_markup, input);
+        let template = template.map_err(|error| OptionError::new("delete_body", error.message))?;
+        Ok(Some(Deletions { op, template }))
     }
 
     fn plan(&self, input: &[Column]) -> Result<Plan, OptionError> {
@@ -148,13 +192,15 @@ impl HttpSinkOptions {
             None => Body::Rows(Encoder::new(&EncodeOptions::default(), input).map_err(option_error)?, format),
         };
         let method = if self.method == HttpMethod::Put { Method::PUT } else { Method::POST };
-        let check = ResponseCheck::new(self.expect.as_ref(), self.item_status.as_deref())?;
+        let check = ResponseCheck::new(self.expect.as_ref(), self.item_status.as_deref(), &self.delivered_statuses)?;
+        let deletions = self.deletions(&content_type, batch_size > 1, input)?;
         Ok(Plan {
             endpoint: self.endpoint.clone(),
             input: input.to_vec(),
             method,
             content_type,
             body,
+            deletions,
             batch_size,
             key,
             check,
@@ -214,6 +260,13 @@ enum Body {
     Rows(Encoder, BatchFormat),
 }
 
+/// The options `delete_body` and `op_column`.
+#[derive(Clone)]
+struct Deletions {
+    op: usize,
+    template: Template,
+}
+
 #[derive(Clone)]
 struct Plan {
     endpoint: EndpointOptions,
@@ -221,6 +274,7 @@ struct Plan {
     method: Method,
     content_type: String,
     body: Body,
+    deletions: Option<Deletions>,
     batch_size: usize,
     /// The columns of the idempotency key. If empty, each request gets a random key.
     key: Vec<usize>,
@@ -341,6 +395,12 @@ impl HttpSink {
 }
 
 impl Plan {
+    /// Returns the template for deletions, if `row` is one.
+    fn deletion(&self, row: &[Value]) -> Option<&Template> {
+        let deletions = self.deletions.as_ref()?;
+        (row[deletions.op].as_str() == Some("d")).then_some(&deletions.template)
+    }
+
     fn request<'a>(&'a self, batch: &'a Batch) -> Request<'a> {
         let rows: Vec<_> = batch.rows.iter().map(|(_, bytes)| bytes.as_slice()).collect();
         let body = match self.body {
@@ -379,7 +439,7 @@ impl Sink for HttpSink {
         for row in rows.iter() {
             let mut bytes = Vec::new();
             match &self.plan.body {
-                Body::Template(template) => template.render(row, &mut bytes),
+                Body::Template(template) => self.plan.deletion(row).unwrap_or(template).render(row, &mut bytes),
                 Body::Rows(encoder, _) => {
                     if let Err(reason) = encoder.row(row, &mut bytes) {
                         rejects.push(row, reason);
@@ -409,7 +469,10 @@ impl Sink for HttpSink {
             let endpoint = self.endpoint.as_mut().expect("the sink is open");
             let request = self.plan.request(batch);
             let checked = match &self.plan.check {
-                Some(check) => endpoint.send_checked(request, check, batch.rows.len()).await?,
+                Some(check) => {
+                    let deletions = Vec::from_iter(batch.rows.iter().map(|(row, _)| self.plan.deletion(row).is_some()));
+                    endpoint.send_checked(request, check, &deletions).await?
+                }
                 None => Checked::Whole(endpoint.send(request).await?),
             };
 

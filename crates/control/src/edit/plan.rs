@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall_types::setting::Setting;
-use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput};
+use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput, Writes};
 use squall_types::topology::settings;
 
 use super::facts::{Facts, Initial, Start, is_default};
@@ -238,6 +238,11 @@ impl Node {
             }
             _ => self.target == other.target,
         }
+    }
+
+    /// Returns `true` for a sink that writes a change log which a bolt has turned into ordinary rows.
+    pub(super) fn gets_change_rows(&self) -> bool {
+        self.sink.writes == Writes::Log && !self.sink.is_net
     }
 
     pub(super) fn is_alert(&self) -> bool {

@@ -201,6 +201,8 @@ impl Planner<'_, '_> {
             (Writes::Upserts | Writes::Versions, _) => Ok(Mode::Rewrite),
             (Writes::Final, _) | (_, None) => Ok(Mode::Compute),
             (Writes::Log, _) if differs || follows_log() => Err(Obstacle::Log { name }),
+            // A lookup table may have changed, and a muted sink would miss the corrections.
+            _ if may_differ && node.gets_change_rows() => Err(Obstacle::Log { name }),
             // Muting would hide the rows that only the new version rejects.
             _ if may_differ && self.gets_only_dropped_rows(node) => Ok(Mode::Compute),
             (_, Some(old)) if waits(self.comparison.old, old) != waits(self.comparison.new, node) => {

@@ -133,8 +133,9 @@ fn stale_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
 ///
 /// A key is deleted only if its previous total passes the condition. One that passed only the old condition would stay.
 fn undeleted_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
-    // Only a sink that gets removals has a part with state.
-    let deletes = node.is_result || node.role == Role::Sink && !node.state_versions.is_empty();
+    // Only a sink that gets removals has a part with state, unless a bolt before it has turned them into rows.
+    let deletes =
+        node.is_result || node.gets_change_rows() || node.role == Role::Sink && !node.state_versions.is_empty();
     if !deletes || comparison.starts_empty(node) {
         return None;
     }

@@ -37,6 +37,8 @@ impl Builder<'_> {
         let (writes, key) = match (delivery, own_key) {
             (Some(Delivery::Final), _) => (Writes::Final, Vec::new()),
             (Some(Delivery::Log), _) => (Writes::Log, Vec::new()),
+            // Even a sink that upserts these rows would miss the deletions that a new result implies.
+            _ if self.pipeline.follows_change_rows(sink) => (Writes::Log, Vec::new()),
             _ if upserts => (Writes::Upserts, self.key_of(sink, connector, &facts)),
             (_, Some(key)) => (Writes::Versions, key.clone()),
             _ => (Writes::Appends, Vec::new()),

@@ -3,7 +3,7 @@
 use squall_operators::Delivery;
 use squall_sql::physical::PhysicalNode;
 
-use crate::document::Node;
+use crate::document::{Item, Node};
 use crate::model::{Component, Kind, Table};
 use crate::problem::Problems;
 
@@ -15,7 +15,7 @@ pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, pro
                 if !component.is_bounded && reading.delivery == Delivery::Final =>
             {
                 let problem = problems.at(&span("emit"), "the input does not end, so it has no final result");
-                problem.help("write its changes with format = \"debezium-json\", or upsert them");
+                problem.help("remove `emit`, and upsert the rows or read them through a bolt with type = \"changes\"");
             }
             Kind::Sink { reading: Some(reading), .. } if reading.delivery == Delivery::Final => {
                 let is_input = |it: &&Component| component.inputs.contains(&it.id);
@@ -35,7 +35,21 @@ pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, pro
                     }
                 }
             }
+            Kind::Operator(_) if component.emits_change_rows() => require_checkpoints(component, root, problems),
             _ => {}
         }
+    }
+}
+
+/// Refuses to turn checkpoints off under a `changes` bolt.
+///
+/// A checkpoint has one change for each key, and the next begins only when all sinks have committed. That keeps a key's
+/// changes in order even if a rebalance shuffles the rows between stateless bolts.
+fn require_checkpoints(bolt: &Component, root: &Node, problems: &mut Problems) {
+    let enabled = root.get("checkpoints").and_then(|section| section.get("enabled"));
+
+    if let Some(node) = enabled.filter(|node| node.item == Item::Bool(false)) {
+        let message = format!("`{}` needs checkpoints to keep its changes complete and in order", bolt.id);
+        problems.at(&node.span, message).help("remove `enabled = false`");
     }
 }

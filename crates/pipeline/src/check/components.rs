@@ -3,7 +3,7 @@
 use squall::{Column, DataType};
 use squall_connectors::registry::{OptionError, missing_feature, missing_sink_option};
 use squall_formats::Fields;
-use squall_operators::{Delivery, OperatorInput};
+use squall_operators::{ChangesOptions, Delivery, OperatorInput, OperatorOptions as _};
 use squall_sql::StreamSchema;
 use squall_sql::physical::PhysicalNode;
 
@@ -249,16 +249,29 @@ impl Checker<'_> {
             let reading = Reading::by_own_key(Delivery::Changes, schema);
             return Some((StreamSchema::new(Reading::columns(Some(&reading), &schema.columns)), Some(reading)));
         }
+
+        let key = it.entry.node.get("key").map_or(&[][..], Node::one_or_many);
+        let key: Vec<_> = key.iter().filter_map(|name| Some(name.as_text()?.to_owned())).collect();
+        if operator.name == ChangesOptions::TYPE {
+            let reading = Reading::log(schema, &key);
+            let mut log = StreamSchema::new(Reading::columns(reading.as_ref().ok(), &schema.columns));
+            let reading = reading.map_err(|error| self.report(&it.entry.node, vec![error])).ok()?;
+
+            log.update_key.clone_from(&reading.key);
+            return Some((log, Some(reading)));
+        }
+
         if operator.name != "alert" {
             let problem =
                 self.reader.problems.at(span, format!("this bolt cannot read `{name}`, which updates its rows"));
-            let other =
-                if is_python { "set `changes = true`" } else { "read it with a query, an alert, a view or a sink" };
+            let other = if is_python {
+                "set `changes = true`"
+            } else {
+                "read it with a query, a `changes` bolt, an alert, a view or a sink"
+            };
             problem.help(format!("group `{name}` by a window, or {other}"));
             return None;
         }
-        let key = it.entry.node.get("key").map_or(&[][..], Node::one_or_many);
-        let key: Vec<_> = key.iter().filter_map(|name| Some(name.as_text()?.to_owned())).collect();
         let reading = Reading::upserts(schema, &key);
         let columns = Reading::columns(reading.as_ref().ok(), &schema.columns);
         let reading = reading.map_err(|error| self.report(&it.entry.node, vec![error])).ok()?;

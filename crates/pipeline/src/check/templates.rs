@@ -13,7 +13,7 @@ pub(crate) fn warnings(pipeline: &Pipeline) -> Vec<String> {
             for option in component.node.entries() {
                 if has_placeholder(&option.node) && !takes_template(pipeline, section, &component.key, &option.key) {
                     warnings.push(printable(&format!(
-                        "`{}` of {section} `{}` takes no template, so `{{{{ ... }}}}` in it is plain text; only `body` of \
+                        "`{}` of {section} `{}` takes no template, so `{{{{ ... }}}}` in it is plain text; only the bodies of \
                          an http sink and `message` of an alert take one, and a parameter is written `${{name}}`",
                         option.key, component.key
                     )));

@@ -122,6 +122,8 @@ impl Pipeline {
             // The source checks that its server has stored the times.
             (Kind::Source { connector, .. }, _) if connector.facts().stores_arrival_times => None,
             (Kind::Source { keys, .. }, _) => keys.arrival_column.as_ref().map(|_| "arrival times or proctime()"),
+            // A replay nets the whole history, so such a bolt would see one creation for each row.
+            _ if component.is_stateful() && self.follows_change_rows(component) => Some("the rows of a `changes` bolt"),
             _ if text("ttl").is_some() => Some("`ttl`"),
             (_, "dedupe") if text("time") == Some("processing") => Some("processing time"),
             (_, "pattern" | "dedupe") if inputs().all(|it| it.event_time.is_none()) => Some("processing time"),

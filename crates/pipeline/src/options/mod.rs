@@ -35,6 +35,11 @@ pub(crate) fn property<'a>(schema: &'a Value, key: &str) -> Option<&'a Value> {
     validate::properties(schema).into_iter().find(|(name, _)| *name == key).map(|(_, property)| property)
 }
 
+/// Returns `true` if `schema` has the option `key`, and lists `value` among its choices.
+pub(crate) fn has_choice(schema: &Value, key: &str, value: &str) -> bool {
+    property(schema, key).is_some_and(|option| validate::lists(option, value))
+}
+
 /// Returns the role of a connector's option, or `None` if its `schema` has no such key.
 pub(crate) fn role_of(schema: &Value, key: &str) -> Option<OptionRole> {
     property(schema, key).map(OptionRole::of)

@@ -61,6 +61,11 @@ fn choices(schema: &Value) -> Vec<&str> {
     list(schema, "enum").iter().chain(schema.get("const")).filter_map(Value::as_str).collect()
 }
 
+/// Returns `true` if a schema or one of its alternatives lists `text` among its values.
+pub(super) fn lists(schema: &Value, text: &str) -> bool {
+    alternatives(schema).into_iter().any(|alternative| choices(alternative).contains(&text))
+}
+
 /// Returns `true` if `text` does not start with the word with which a schema's pattern starts.
 fn misses_pattern(schema: &Value, text: &str) -> bool {
     let start = schema["pattern"].as_str().and_then(|pattern| pattern.strip_prefix('^')?.split_once('\\'));

@@ -1,7 +1,5 @@
 //! Decides how each sink, view, result and alert reads an updating result.
 
-use std::collections::BTreeSet;
-
 use squall::Column;
 use squall_connectors::registry::OptionError;
 use squall_operators::Delivery;
@@ -10,10 +8,11 @@ use squall_sql::StreamSchema;
 use crate::connectors::AnySink;
 use crate::document::Node;
 use crate::keys::Emit;
-use crate::model::{Component, DeclaredResult, Kind, Pipeline};
+use crate::model::{Component, DeclaredResult, Kind, Pipeline, producers};
+use crate::options::has_choice;
 
-const CHOICES: &str = "set format = \"debezium-json\" for its changes, or emit = \"final\" for the last result of input \
-                       that ends; or write to PostgreSQL, MySQL or Redis with a `key`, or to Kafka with emit = \"upsert\"";
+/// The value of `format` with which a sink writes a change log.
+const LOG_FORMAT: &str = "debezium-json";
 
 /// The form in which a component gets the changes of its input.
 #[derive(Clone, Debug)]
@@ -53,6 +52,14 @@ impl Reading {
         Err(OptionError::new("key", format!("this key does not identify a row of the updating result; {help}")))
     }
 
+    /// Returns a change log by the columns `names`, which must identify a row, or by the result's own key if there are none.
+    pub fn log(schema: &StreamSchema, names: &[String]) -> Result<Self, OptionError> {
+        if names.is_empty() {
+            return Ok(Self::by_own_key(Delivery::Log, schema));
+        }
+        Ok(Self { delivery: Delivery::Log, ..Self::upserts(schema, names)? })
+    }
+
     /// Returns the reading of a sink, or `None` if it reads its input's rows as they are.
     pub fn of_sink(
         connector: &dyn AnySink,
@@ -60,7 +67,7 @@ impl Reading {
         emit: Option<Emit>,
         inputs: &[&StreamSchema],
     ) -> Result<Option<Self>, OptionError> {
-        let is_log = node.get("format").and_then(Node::as_text) == Some("debezium-json");
+        let is_log = node.get("format").and_then(Node::as_text) == Some(LOG_FORMAT);
         if emit == Some(Emit::Upsert) && (is_log || !connector.can_delete()) {
             let message = "only PostgreSQL, MySQL, Redis and Kafka can upsert, with a `key` and without debezium-json";
             return Err(OptionError::new("emit", message));
@@ -82,7 +89,7 @@ impl Reading {
             [_] if upserts => Self::upserts(schema, connector.key()).map(Some),
             [_] => Err(OptionError::new(
                 "input",
-                format!("the input updates its rows, but this sink only appends; {CHOICES}"),
+                format!("the input updates its rows, but this sink only appends; {}", choices(connector)),
             )),
             _ => Err(OptionError::new(
                 "input",
@@ -117,17 +124,22 @@ impl Pipeline {
     /// Net changes depend on where the barriers fall, so a replay need not repeat such a row, or emit the one that undoes
     /// it. Rejected and late rows do not count, because no later row undoes them.
     pub(crate) fn follows_changes(&self, sink: &Component) -> bool {
-        let mut streams: BTreeSet<&String> = sink.inputs.iter().collect();
-
-        for component in self.components.iter().rev() {
-            if !streams.contains(&component.id) {
-                continue;
-            }
-            if self.reading(component).is_some() {
-                return true;
-            }
-            streams.extend(&component.inputs);
-        }
-        false
+        producers(&self.components, &sink.inputs).into_iter().any(|it| self.reading(it).is_some())
     }
+
+    /// Returns `true` if a component's rows come from a `changes` bolt, so that each is valid only after the earlier ones.
+    pub(crate) fn follows_change_rows(&self, component: &Component) -> bool {
+        producers(&self.components, &component.inputs).into_iter().any(Component::emits_change_rows)
+    }
+}
+
+/// Returns the ways in which a sink that only appends can get an updating result.
+fn choices(connector: &dyn AnySink) -> String {
+    let has_log = has_choice(&connector.schema(), "format", LOG_FORMAT);
+    let log = if has_log { format!(", or set format = \"{LOG_FORMAT}\"") } else { String::new() };
+
+    format!(
+        "for its changes, read it through a bolt with type = \"changes\"{log}; for the last result of input that ends, \
+         set emit = \"final\"; or write to PostgreSQL, MySQL or Redis with a `key`, or to Kafka with emit = \"upsert\""
+    )
 }

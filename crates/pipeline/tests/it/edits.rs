@@ -1,5 +1,6 @@
 //! The classification of edits.
 
+mod change_rows;
 mod facts;
 mod rebuilds;
 mod results;

@@ -5,6 +5,7 @@
 mod adhoc;
 mod agreement;
 mod backtest;
+mod change_rows;
 mod changes;
 mod check;
 mod clock;

@@ -2,6 +2,7 @@
 
 mod bridge;
 mod cdc;
+mod changes;
 mod cleanup;
 mod edits;
 mod finished;

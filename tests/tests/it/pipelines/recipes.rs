@@ -7,11 +7,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use squall_test_servers::{Kafka, Postgres, wait_for};
+use squall_test_servers::{Kafka, OpenSearch, Postgres, wait_for};
 use tempfile::TempDir;
 
+use super::changes::recorder::Recorder;
+
+pub const SEARCH_INDEX: &str = include_str!("../../../../docs/recipes/search-index.md");
+
 /// Returns the first `N` fenced blocks of a page.
-fn blocks<const N: usize>(page: &str) -> [&str; N] {
+pub fn blocks<const N: usize>(page: &str) -> [&str; N] {
     let mut blocks = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1);
     std::array::from_fn(|_| blocks.next().expect("the recipe has too few blocks"))
 }
@@ -36,6 +40,17 @@ impl Folder {
         shell.args(["-ec", script]).env_clear().env("PATH", path).env("HOME", folder);
         shell.current_dir(folder).stdin(Stdio::null());
         shell
+    }
+
+    /// Starts a script whose last line keeps running, and writes to the file `log`.
+    fn start(&self, script: &str) -> Running {
+        let (setup, command) = script.trim_end().rsplit_once('\n').unwrap();
+        let mut shell = self.shell(&format!("{setup}\nexec {command}"));
+        Running(shell.stderr(File::create(self.0.path().join("log")).unwrap()).spawn().unwrap())
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.0.path().join("log")).unwrap()
     }
 
     /// Runs a script, asserts that it succeeds, and returns its stdout.
@@ -65,6 +80,48 @@ fn errors_per_hour() {
     let mut rows: Vec<_> = output.lines().collect();
     rows[1..].sort_unstable();
     assert_eq!(rows, results.lines().collect::<Vec<_>>());
+}
+
+#[test]
+fn notify_on_entry() {
+    let hook = Recorder::start(|_| String::new());
+    let page = include_str!("../../../../docs/recipes/notify-on-entry.md").replace("localhost:8080", &hook.address());
+    let [pipeline, command, first, more, second] = blocks(&page);
+
+    let folder = Folder::with(&[("leaders.toml", pipeline)]);
+    let await_requests = |expected: &str| {
+        wait_for("the notifications", || {
+            let mut bodies = Vec::from_iter(hook.exchanges().into_iter().map(|it| it.request));
+            bodies.sort();
+            if bodies.iter().eq(expected.lines()) { Ok(()) } else { Err(format!("{bodies:?}\n{}", folder.log())) }
+        });
+    };
+
+    let _run = folder.start(command);
+    await_requests(first);
+    folder.run(more);
+    await_requests(&format!("{first}{second}"));
+}
+
+pub fn search_index(postgres: &Postgres, search: &OpenSearch) {
+    let shop = super::cdc::Database::create(postgres, "shop");
+    let page =
+        SEARCH_INDEX.replace("postgres://localhost/shop", &shop.url).replace("localhost:9200", &search.address());
+    let [table, pipeline, command, changes, query, results] = blocks(&page);
+    shop.psql(table);
+
+    let folder = Folder::with(&[("search.toml", pipeline)]);
+    let await_index = |is_expected: &dyn Fn(&str) -> bool| {
+        wait_for("the index", || match folder.run(query) {
+            found if is_expected(&found) => Ok(()),
+            found => Err(format!("{found}\n{}", folder.log())),
+        });
+    };
+
+    let _run = folder.start(command);
+    await_index(&|found| found.contains("teapot"));
+    shop.psql(changes);
+    await_index(&|found| found == results.trim_end());
 }
 
 pub fn latest_value(postgres: &Postgres) {

@@ -243,3 +243,23 @@ fn each_item_of_a_bulk_request_is_delivered_retried_or_rejected() {
     let rejected = job.rejected();
     assert!(rejected.len() == 1 && rejected[0]["reason"].as_str().unwrap().contains("parsing"), "{rejected:?}");
 }
+
+#[test]
+fn only_a_deletion_may_find_nothing_and_a_listed_status_is_a_delivery() {
+    let port = Port::reserve();
+    let server = Server::replying(&port, |earlier, _| {
+        let statuses = if earlier == 0 { json!([404, 409, 404]) } else { json!([201]) };
+        (200, statuses.to_string())
+    });
+    let options = json!({
+        "body": "{\"index\": {{ id }}}\n", "delete_body": "{\"delete\": {{ id }}}\n", "batch_size": 500,
+        "content_type": "application/x-ndjson", "item_status": "*", "delivered_statuses": [409],
+    });
+    let mut job = job(&port, json!({ "id": "int", "op": "text" }), options);
+    job.feed("{\"id\":0,\"op\":\"d\"}\n{\"id\":1,\"op\":\"u\"}\n{\"id\":2,\"op\":\"c\"}\n");
+    job.run().unwrap();
+
+    let bodies = Vec::from_iter(server.received.lock().unwrap().iter().map(|it| it.body.clone()));
+    assert_eq!(bodies, ["{\"delete\": 0}\n{\"index\": 1}\n{\"index\": 2}\n", "{\"index\": 2}\n"]);
+    assert_eq!(job.rejected().len(), 0);
+}
