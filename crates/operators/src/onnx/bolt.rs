@@ -80,13 +80,20 @@ struct OnnxBolt {
     batch: Batch,
 }
 
+/// Returns `true` if a feature is NULL or NaN. One that is too large is not missing, so it must not be imputed.
+fn is_missing(feature: &Expr, row: &[Value]) -> bool {
+    feature.eval_ref(row).is_ok_and(|value| value.is_null() || value.as_f64().is_some_and(f64::is_nan))
+}
+
 impl Batch {
     /// Appends a row's features. Returns `false`, and appends none, if one of them is unusable.
     fn push_features(&mut self, plan: &Plan, row: &[Value]) -> Result<bool, String> {
         let start = self.features.len();
-        let pushed = plan.features.iter().try_for_each(|feature| {
+        let pushed = plan.features.iter().enumerate().try_for_each(|(index, feature)| {
             if let Some(value) = number(feature, row)?.filter(|it| plan.model.accepts(*it)) {
                 self.features.push(value);
+            } else if plan.model.imputes(index) && is_missing(feature, row) {
+                self.features.push(f64::NAN);
             }
             Ok(())
         });

@@ -8,10 +8,11 @@ use tract_onnx::pb::tensor_proto::DataType;
 use tract_onnx::pb::tensor_shape_proto::dimension;
 use tract_onnx::pb::{AttributeProto, GraphProto, NodeProto, type_proto};
 
-const TREES: &str = "TreeEnsembleClassifier";
+pub(super) const TREES: &str = "TreeEnsembleClassifier";
 
 /// The input of a model: a matrix with a row for each record.
 pub(super) struct Input {
+    pub name: String,
     pub is_double: bool,
     /// Whether the model takes exactly one row, and not any number.
     pub is_single_row: bool,
@@ -40,16 +41,18 @@ pub(super) fn input(graph: &GraphProto) -> Result<Input, String> {
         let shape: Vec<_> = shape.iter().map(|size| size.map_or("N".to_owned(), |size| size.to_string())).collect();
         return Err(format!("the model's input has the shape [{}]; {advice}", shape.join(", ")));
     };
-    Ok(Input { is_double: tensor.elem_type == DataType::Double as i32, is_single_row: rows.is_some(), width })
+    let is_double = tensor.elem_type == DataType::Double as i32;
+    Ok(Input { name: input.name.clone(), is_double, is_single_row: rows.is_some(), width })
 }
 
-/// Fails if the graph needs something that tract lacks. The error lists every such operator.
-pub(super) fn check_support(graph: &GraphProto, onnx: &Onnx) -> Result<(), String> {
+/// Fails if the graph needs something that tract lacks, and that is not `translated`. The error lists every such operator.
+pub(super) fn check_support(graph: &GraphProto, onnx: &Onnx, translated: &[&str]) -> Result<(), String> {
     if graph.initializer.iter().any(|weight| !weight.external_data.is_empty()) {
         return Err("the model keeps weights in other files; export it as one file".to_owned());
     }
     let operators: BTreeSet<&str> = graph.node.iter().map(|node| node.op_type.as_str()).collect();
-    let missing = operators.into_iter().filter(|name| !onnx.op_register.0.contains_key(*name));
+    let missing =
+        operators.into_iter().filter(|name| !onnx.op_register.0.contains_key(*name) && !translated.contains(name));
     let problems: Vec<_> = missing.map(|name| format!("{name:?} ({})", workaround(name))).collect();
     match problems.len() {
         0 => Ok(()),
@@ -60,19 +63,16 @@ pub(super) fn check_support(graph: &GraphProto, onnx: &Onnx) -> Result<(), Strin
 
 fn workaround(operator: &str) -> &'static str {
     match operator {
-        "ZipMap" => "export with options={'zipmap': False}",
-        "Scaler" => "export with options={StandardScaler: {'div': 'div'}}, or scale the values in `features`",
-        "Imputer" => "remove that step, and use coalesce() in `features`",
         "OneHotEncoder" | "LabelEncoder" => "remove that step, and encode the values in `features`",
         _ => "export the model without it, or choose another kind of model",
     }
 }
 
-fn attribute<'a>(node: &'a NodeProto, name: &str) -> Option<&'a AttributeProto> {
+pub(super) fn attribute<'a>(node: &'a NodeProto, name: &str) -> Option<&'a AttributeProto> {
     node.attribute.iter().find(|attribute| attribute.name == name)
 }
 
-fn empty(name: &str, kind: AttributeType) -> AttributeProto {
+pub(super) fn empty(name: &str, kind: AttributeType) -> AttributeProto {
     AttributeProto { name: name.to_owned(), r#type: kind as i32, ..AttributeProto::default() }
 }
 

@@ -7,7 +7,11 @@ mod bolt;
 #[cfg(feature = "onnx")]
 mod graph;
 #[cfg(feature = "onnx")]
+mod missing;
+#[cfg(feature = "onnx")]
 mod model;
+#[cfg(feature = "onnx")]
+mod translate;
 #[cfg(feature = "onnx")]
 mod trees;
 

@@ -12,7 +12,8 @@ use tract_onnx::prelude::{
     TractError, TractResult, TypedRunnableModel, tvec,
 };
 
-use super::{OnnxOptions, graph, trees};
+use super::translate::{self, Classes};
+use super::{OnnxOptions, graph, missing, trees};
 use crate::operator::OperatorError;
 
 const MAX_MODEL_BYTES: u64 = 256 << 20;
@@ -24,6 +25,8 @@ pub(super) struct Model {
     plan: Arc<TypedRunnableModel>,
     input: graph::Input,
     features: usize,
+    /// For each feature, whether the model replaces NaN with a value.
+    imputed: Vec<bool>,
     outputs: Vec<Output>,
 }
 
@@ -56,12 +59,15 @@ impl Model {
         let Some(graph) = &mut proto.graph else {
             return Err(invalid("the file is not an ONNX model; export it with a tool such as skl2onnx".to_owned()));
         };
-        graph::check_support(graph, &onnx).map_err(invalid)?;
+        graph::check_support(graph, &onnx, &translate::OPERATORS).map_err(invalid)?;
         let (input, features) = (graph::input(graph).map_err(invalid)?, options.features.len());
         if let Some(width) = input.width.filter(|width| *width != features) {
             let message = format!("the model takes {width} features, but `features` lists {features}");
             return Err(OperatorError::new("features", message));
         }
+
+        let imputed = missing::imputed_features(graph, &input.name, features);
+        let classes = translate::translate(graph).map_err(invalid)?;
         graph::expand_binary_trees(graph);
         graph::number_text_labels(graph);
         let names: Vec<String> = graph.output.iter().map(|output| output.name.clone()).collect();
@@ -75,11 +81,11 @@ impl Model {
             model.into_optimized()?.into_runnable()
         };
         let plan = optimize().map_err(unusable)?;
-        let mut model = Self { plan, input, features, outputs: Vec::new() };
+        let mut model = Self { plan, input, features, imputed, outputs: Vec::new() };
         let rows = model.max_rows().min(TRIAL_ROWS);
         let tensors = model.evaluate(&vec![0.0; rows * features]).map_err(unusable)?;
         for (column, output) in &options.outputs {
-            let selected = select(column, output, &names, &tensors, rows);
+            let selected = locate(output, &classes).and_then(|place| select(column, place, &names, &tensors, rows));
             model.outputs.push(selected.map_err(|message| OperatorError::new(format!("outputs.{column}"), message))?);
         }
         Ok(model)
@@ -98,6 +104,11 @@ impl Model {
     /// Returns `true` if `value` is finite in the type of the model's input.
     pub fn accepts(&self, value: f64) -> bool {
         self.input.is_double || (value as f32).is_finite()
+    }
+
+    /// Returns `true` if the model takes NaN as a missing value of the feature at this position.
+    pub fn imputes(&self, feature: usize) -> bool {
+        self.imputed[feature]
     }
 
     /// Scores the rows in `features`, and returns the values of each added column.
@@ -163,11 +174,41 @@ fn describe(error: &TractError) -> String {
     causes.collect::<Vec<_>>().join(": ")
 }
 
-/// Finds `output`, written as `name` or `name[index]`, in the results of a trial run with `rows` rows.
-fn select(column: &str, output: &str, names: &[String], tensors: &[TValue], rows: usize) -> Result<Output, String> {
+/// Splits `output` into the name of a tensor and a position in its rows.
+///
+/// It is written as `name` or `name[index]`. A map is indexed by class, as in onnxruntime, and not by position.
+fn locate<'a>(output: &'a str, classes: &'a Classes) -> Result<(&'a str, Option<usize>), String> {
+    /// An error lists at most this many classes.
+    const LISTED: usize = 20;
+
+    for (name, labels) in classes {
+        let Some(rest) = output.strip_prefix(name).filter(|rest| rest.is_empty() || rest.starts_with('[')) else {
+            continue;
+        };
+
+        let class = rest.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        if let Some(index) = labels.iter().position(|label| Some(label.as_str()) == class) {
+            return Ok((name, Some(index)));
+        }
+
+        let choices = Vec::from_iter(labels.iter().take(LISTED).map(|label| format!("{name}[{label}]"))).join(", ");
+        let more = if labels.len() > LISTED { " and so on" } else { "" };
+        return Err(format!("the output {name:?} has a value for each class; choose from {choices}{more}"));
+    }
+
     let indexed = output.strip_suffix(']').and_then(|it| it.rsplit_once('['));
     let indexed = indexed.and_then(|(name, index)| Some((name, Some(index.parse::<usize>().ok()?))));
-    let (name, index) = indexed.unwrap_or((output, None));
+    Ok(indexed.unwrap_or((output, None)))
+}
+
+/// Finds a place from [`locate`] in the results of a trial run with `rows` rows.
+fn select(
+    column: &str,
+    (name, index): (&str, Option<usize>),
+    names: &[String],
+    tensors: &[TValue],
+    rows: usize,
+) -> Result<Output, String> {
     let Some((position, tensor)) = names.iter().position(|it| it == name).and_then(|at| Some((at, tensors.get(at)?)))
     else {
         return Err(format!("the model has no output {name:?}; its outputs are {names:?}"));

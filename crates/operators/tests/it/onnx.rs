@@ -33,21 +33,31 @@ fn column(done: &Completed, index: usize) -> Vec<Value> {
     rows(done, "q").iter().map(|row| row[index].clone()).collect()
 }
 
-#[test]
-fn scikit_learn_models_equal_onnxruntime() {
-    let results: serde_json::Value = serde_json::from_str(include_str!("../reference/onnx/results.json")).unwrap();
-    let data: Vec<(f64, f64)> = serde_json::from_value(results["rows"].clone()).unwrap();
-    let data: Vec<_> = data.into_iter().map(|(n, x)| (n as i64, Value::Float(x))).collect();
-    for model in ["logistic", "scaled", "tree", "forest", "boosted", "mlp", "linear", "named_logistic", "named_mlp"] {
+fn reference() -> serde_json::Value {
+    serde_json::from_str(include_str!("../reference/onnx/results.json")).unwrap()
+}
+
+/// Runs each model over the `rows` of `results`, and compares every output with the one in `results`.
+fn assert_equal_to_onnxruntime(results: &serde_json::Value, models: &[&str]) {
+    let data: Vec<(Option<f64>, Option<f64>)> = serde_json::from_value(results["rows"].clone()).unwrap();
+    let row = |&(n, x): &(Option<f64>, Option<f64>)| {
+        vec![0.into(), "k".into(), n.map(|n| n as i64).into(), x.into(), Value::Null, second(0).into()]
+    };
+
+    for model in models {
         let expected: BTreeMap<String, Vec<serde_json::Value>> =
             serde_json::from_value(results[model].clone()).unwrap();
         let outputs: BTreeMap<_, _> = expected.keys().enumerate().map(|(at, name)| (format!("y{at}"), name)).collect();
-        let done = run(settings(model, json!(outputs)), &data);
+        let pipeline =
+            Pipeline::new(1, 1).operator("a", &options::<OnnxOptions>(settings(model, json!(outputs))), true);
+        let done = pipeline.run(Mock::rows(data.iter().map(row)), Mock::new());
+
         for (at, (name, expected)) in expected.iter().enumerate() {
             let found = column(&done, 6 + at);
             assert_eq!(found.len(), expected.len());
             for (found, expected) in found.iter().zip(expected) {
                 let is_equal = match found {
+                    Value::Null => expected.is_null(),
                     Value::Float(found) => expected.is_f64() && (found - expected.as_f64().unwrap()).abs() < 1e-5,
                     Value::Int(found) => expected.as_i64() == Some(*found),
                     other => other.as_str().is_some_and(|found| expected == found),
@@ -56,6 +66,43 @@ fn scikit_learn_models_equal_onnxruntime() {
             }
         }
     }
+}
+
+#[test]
+fn scikit_learn_models_equal_onnxruntime() {
+    let models = ["logistic", "scaled", "tree", "forest", "boosted", "mlp", "linear", "named_logistic", "named_mlp"];
+    assert_equal_to_onnxruntime(&reference(), &models);
+}
+
+#[test]
+fn default_exports_of_classifiers_equal_onnxruntime() {
+    assert_equal_to_onnxruntime(&reference(), &["zipmap_and_scaler", "zipmap_numbered", "zipmap_named"]);
+}
+
+#[test]
+fn tree_regressors_equal_onnxruntime() {
+    let models = ["tree_regressor", "forest_regressor", "boosted_regressor", "histogram_regressor"];
+    assert_equal_to_onnxruntime(&reference(), &models);
+}
+
+#[test]
+fn imputers_equal_onnxruntime() {
+    assert_equal_to_onnxruntime(&reference(), &["imputed", "imputed_x", "imputed_ones"]);
+    assert_equal_to_onnxruntime(&reference()["gaps"], &["imputed", "imputed_x"]);
+}
+
+#[test]
+fn only_null_and_nan_are_imputed() {
+    let data = [Value::Null, f64::NAN.into(), f64::INFINITY.into(), 1e39.into()].map(|x| (2, x));
+    let labels = column(&run(settings("imputed", json!({ "y": "output_label" })), &data), 6);
+    let expected = Value::from(reference()["gaps"]["imputed"]["output_label[0]"][0].as_str().unwrap());
+    assert_eq!(labels, [expected.clone(), expected, Value::Null, Value::Null]);
+
+    // A tree would send a NaN that nothing has imputed to an arbitrary leaf.
+    let mut partial = settings("imputed_x_tree", json!({ "y": "variable" }));
+    partial["features"] = json!(["nullif(n, 0)", "x"]);
+    let found = column(&run(partial, &[(0, 1.0.into()), (1, Value::Null)]), 6);
+    assert!(found[0].is_null() && !found[1].is_null(), "{found:?}");
 }
 
 #[test]
@@ -107,9 +154,12 @@ fn mistakes_are_reported_with_their_fix() {
     };
     let model = |name: &str| refused(name, "batch_size", json!(1));
     let output = |name: &str| refused("logistic", "outputs", json!({ "y": name }));
+    let class = |name: &str| refused("zipmap_numbered", "outputs", json!({ "y": name }));
     let cases = [
-        (model("zipmap_and_scaler"), "\"Scaler\" (export with options={StandardScaler: {'div': 'div'}}"),
-        (model("zipmap_and_scaler"), "\"ZipMap\" (export with options={'zipmap': False})"),
+        (model("svm"), "unsupported operator \"SVMRegressor\" (export the model without it"),
+        (model("maximum_of_trees"), "does not predict the plain sum of its trees"),
+        (class("output_probability[0]"), "choose from output_probability[1], output_probability[2], output_prob"),
+        (class("output_probability"), "has a value for each class"),
         (model("root_of_eight_rows"), "model: the model's input has the shape [8, 2]; export it with"),
         (model("absent"), "model: cannot read "),
         (refused("", "model", json!(path("../write_results").replace(".onnx", ".py"))), "not an ONNX model"),

@@ -13,8 +13,8 @@ fn file(model: &str) -> String {
 
 #[test]
 fn check_reports_an_unsupported_operator() {
-    let invalid = invalid(&file("zipmap_and_scaler"), &[]);
-    assert!(invalid.problems()[0].message.contains("'zipmap': False"), "{invalid}");
+    let invalid = invalid(&file("svm"), &[]);
+    assert!(invalid.problems()[0].message.contains("SVMRegressor"), "{invalid}");
 }
 
 #[test]
