@@ -86,6 +86,9 @@ def pgbench(server: Server, url: str, keys: int, seconds: int) -> tuple[float, l
 
 def freshness(node: Node, seconds: int) -> list[float]:
     """Returns the milliseconds from each row's creation to the first answer that has it."""
+    # The server may have closed the connection while it was idle. The next request opens another.
+    node.connection.close()
+
     delays: list[float] = []
     newest = None
     end = time.time() + seconds

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mysql_async::prelude::Queryable as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use squall_test_servers::{Kafka, Mysql, Postgres};
@@ -113,7 +112,7 @@ pub fn postgres_append(_: f64) -> Result<Figures, Error> {
     Ok(rates(seconds, base_seconds))
 }
 
-/// Appends a CSV file to a table without indexes, against a loop of multi-row inserts of the same rows.
+/// Appends a CSV file to a table without indexes, against multi-row inserts of the same rows by `mysql`.
 ///
 /// # Errors
 /// Fails if a run fails or its row count is wrong.
@@ -123,9 +122,9 @@ pub fn mysql_append(_: f64) -> Result<Figures, Error> {
     let count = "SELECT count(*) FROM readings";
 
     mysql.sql(create);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let script = inserts()?;
     let began = Instant::now();
-    runtime.block_on(Box::pin(insert_loop(&mysql))).map_err(failed)?;
+    mysql.sql(&script);
     let base_seconds = began.elapsed().as_secs_f64();
     expect_rows(ROWS, &mysql.sql(count))?;
 
@@ -145,29 +144,22 @@ pub fn mysql_append(_: f64) -> Result<Figures, Error> {
     Ok(rates(seconds, base_seconds))
 }
 
-/// Inserts the rows of [`lines`] with one prepared statement, in transactions of about a sink's batch.
-async fn insert_loop(mysql: &Mysql) -> Result<(), mysql_async::Error> {
-    const STATEMENT_ROWS: u64 = 1_000;
-    const TRANSACTION_ROWS: u64 = 30_000;
+/// Returns a script that inserts the rows of [`lines`], in transactions of about a sink's batch.
+fn inserts() -> Result<String, Error> {
+    const STATEMENT_ROWS: usize = 1_000;
+    const TRANSACTION_STATEMENTS: usize = 30;
 
-    let mut connection = mysql_async::Conn::from_url(format!("{}?prefer_socket=false", mysql.url())).await?;
-    let values = vec!["(?,?,?,?)"; STATEMENT_ROWS as usize].join(",");
-    let insert = connection.prep(format!("INSERT INTO readings VALUES {values}")).await?;
-    let at = mysql_async::Value::Date(2026, 1, 31, 12, 0, 0, 0);
+    let rows =
+        lines(|text, id, device, temp, _| writeln!(text, "({id},'sensor-{device}',{temp}.5,'2026-01-31 12:00')"))?;
+    let rows = Vec::from_iter(rows.lines());
 
-    connection.query_drop("SET autocommit = 0").await?;
-    for first in (0..ROWS).step_by(STATEMENT_ROWS as usize) {
-        let end = first + STATEMENT_ROWS;
-        let mut params = Vec::new();
-        for id in first..end {
-            let device = format!("sensor-{}", id % 1_000);
-            params.extend([id.into(), device.into(), ((id % 97) as f64 + 0.5).into(), at.clone()]);
+    let mut script = String::new();
+    for transaction in rows.chunks(STATEMENT_ROWS * TRANSACTION_STATEMENTS) {
+        script.push_str("BEGIN;\n");
+        for statement in transaction.chunks(STATEMENT_ROWS) {
+            writeln!(script, "INSERT INTO readings VALUES {};", statement.join(",")).map_err(failed)?;
         }
-
-        connection.exec_drop(&insert, params).await?;
-        if end.is_multiple_of(TRANSACTION_ROWS) || end == ROWS {
-            connection.query_drop("COMMIT").await?;
-        }
+        script.push_str("COMMIT;\n");
     }
-    connection.disconnect().await
+    Ok(script)
 }
