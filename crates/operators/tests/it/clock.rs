@@ -72,9 +72,11 @@ fn batch(done: &Completed, now: Timestamp, is_latest: bool, test: fn(i64) -> boo
     keys
 }
 
+type Holds = fn(i64) -> bool;
+
 #[test]
 fn the_result_equals_the_batch_query_at_each_second() {
-    let conditions: [(&str, fn(i64) -> bool); 4] = [
+    let conditions: [(&str, Holds); 4] = [
         ("at > now() - INTERVAL '5 seconds'", |ahead| ahead > -5_000_000),
         ("at <= current_timestamp", |ahead| ahead <= 0),
         ("at BETWEEN now() + INTERVAL '1.9 seconds' AND INTERVAL '7 seconds' + now()", |ahead| {

@@ -34,19 +34,20 @@ fn column(done: &Completed, index: usize) -> Vec<Value> {
 }
 
 fn reference() -> serde_json::Value {
-    serde_json::from_str(include_str!("../reference/onnx/results.json")).unwrap()
+    serde_json::from_str(include_str!("../reference/onnx/results.json")).expect("valid JSON")
 }
 
 /// Runs each model over the `rows` of `results`, and compares every output with the one in `results`.
 fn assert_equal_to_onnxruntime(results: &serde_json::Value, models: &[&str]) {
-    let data: Vec<(Option<f64>, Option<f64>)> = serde_json::from_value(results["rows"].clone()).unwrap();
+    let data: Vec<(Option<f64>, Option<f64>)> =
+        serde_json::from_value(results["rows"].clone()).expect("pairs of numbers");
     let row = |&(n, x): &(Option<f64>, Option<f64>)| {
         vec![0.into(), "k".into(), n.map(|n| n as i64).into(), x.into(), Value::Null, second(0).into()]
     };
 
     for model in models {
         let expected: BTreeMap<String, Vec<serde_json::Value>> =
-            serde_json::from_value(results[model].clone()).unwrap();
+            serde_json::from_value(results[model].clone()).expect("the results of the model");
         let outputs: BTreeMap<_, _> = expected.keys().enumerate().map(|(at, name)| (format!("y{at}"), name)).collect();
         let pipeline =
             Pipeline::new(1, 1).operator("a", &options::<OnnxOptions>(settings(model, json!(outputs))), true);
@@ -58,7 +59,9 @@ fn assert_equal_to_onnxruntime(results: &serde_json::Value, models: &[&str]) {
             for (found, expected) in found.iter().zip(expected) {
                 let is_equal = match found {
                     Value::Null => expected.is_null(),
-                    Value::Float(found) => expected.is_f64() && (found - expected.as_f64().unwrap()).abs() < 1e-5,
+                    Value::Float(found) => {
+                        expected.is_f64() && (found - expected.as_f64().expect("a float")).abs() < 1e-5
+                    }
                     Value::Int(found) => expected.as_i64() == Some(*found),
                     other => other.as_str().is_some_and(|found| expected == found),
                 };

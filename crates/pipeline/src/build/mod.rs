@@ -128,7 +128,7 @@ impl Pipeline {
             parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
-            began: Timestamp::now(),
+            began: Timestamp::from_micros(0) + std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| target.takes_checkpoints()) {
             // A local run must not touch the bucket of the same file's topology on a cluster.

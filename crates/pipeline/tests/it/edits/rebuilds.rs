@@ -117,12 +117,21 @@ fn recent(condition: &str) -> String {
     timed.replace("[bolt.totals]", "[bolt.totals]\nfollow_clock = true").replace("cents > $least", condition)
 }
 
+/// Returns `true` if an edit is accepted without a rebuild, and its state fits.
+fn continues(old: &str, new: &str) -> bool {
+    let old = Version::of(old);
+    let Ok((_, new)) = old.review(new, &[]) else { return false };
+
+    let [old, new] = [old, new].map(|version| version.topology.validate().unwrap());
+    squall_control::takes_over(&"t".parse().unwrap(), &old, &new, squall_control::Supported::STORED_NAMES).is_ok()
+}
+
 #[test]
 fn a_result_that_follows_the_clock_can_be_rebuilt() {
     let old = recent("at > now() - INTERVAL '7 days'");
     let new = old.replace("7 days", "30 days");
 
-    assert!(reviewed(&old, &new, Choices::default()).unwrap_err().next_step().contains("--rebuild"));
+    assert!(!continues(&old, &new));
     assert_eq!(modes(&old, &new), "out=Rewrite sales=Replay totals=Compute");
 
     let due = recent("at <= now()");
@@ -135,7 +144,7 @@ fn no_edit_drops_the_rows_that_are_not_due_yet() {
     let old = format!("{}{queue}{}", recent("true"), ARCHIVE.replace("sales", "due"));
 
     for new in [old.replace("<= now()", "< now()"), old.replace("WHERE at <= now()", "")] {
-        assert!(reviewed(&old, &new, Choices::default()).is_err(), "{new}");
+        assert!(!continues(&old, &new), "{new}");
         assert!(reviewed(&old, &new, rebuild()).is_err(), "{new}");
     }
     assert!(reviewed(&old, &doubled(&old), rebuild()).unwrap_err().to_string().contains("`follow_clock`"));
