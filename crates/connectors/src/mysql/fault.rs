@@ -10,6 +10,8 @@ const ACCESS_DENIED: [u16; 2] = [1045, 1698];
 const DUPLICATE_ENTRY: u16 = 1062;
 /// The client's address is blocked, or has no account.
 const HOST_REFUSED: [u16; 2] = [1129, 1130];
+/// MariaDB and MySQL have no further `AUTO_INCREMENT` value.
+const SERIAL_EXHAUSTED: [u16; 2] = [167, 1467];
 const NO_SUCH_TABLE: u16 = 1146;
 /// A user has reached a limit, such as that on connections or prepared statements.
 const LIMIT_REACHED: [u16; 3] = [1203, 1226, 1461];
@@ -29,6 +31,10 @@ pub(super) fn is_missing_table(error: &Error) -> bool {
 
 pub(super) fn is_duplicate(error: &Error) -> bool {
     details(error).is_some_and(|details| details.code == DUPLICATE_ENTRY)
+}
+
+pub(super) fn is_serial_exhausted(error: &Error) -> bool {
+    details(error).is_some_and(|details| SERIAL_EXHAUSTED.contains(&details.code))
 }
 
 /// Returns `true` if the server offers no TLS, or the handshake has failed.
@@ -81,8 +87,7 @@ fn is_setup(details: &ServerError) -> bool {
 pub(super) fn cause(error: &Error) -> Cause {
     let Some(details) = details(error) else { return Cause::Target };
     match details.code {
-        // MariaDB has run out of AUTO_INCREMENT values.
-        167 => Cause::Target,
+        _ if is_serial_exhausted(error) => Cause::Target,
         1526 => Cause::NoPartition,
         // The server has cut a value short, which is how it refuses one that an ENUM lacks.
         1265 => Cause::NoLabel,

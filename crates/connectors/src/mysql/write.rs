@@ -11,7 +11,7 @@ use squall::Value;
 
 use super::connection::Connection;
 use super::encode::{self, Misfit};
-use super::fault::{cause, describe, is_duplicate};
+use super::fault::{cause, describe, is_duplicate, is_serial_exhausted};
 use super::names::quote;
 use super::target::Writer;
 use crate::database::held::{Cause, Circumstances};
@@ -193,7 +193,10 @@ impl<'a> Sender<'a> {
 
             match result {
                 Ok(()) => {}
-                Err(error) if cause(&error) == Cause::Target => return Err(error.into()),
+                Err(error) if cause(&error) == Cause::Target => {
+                    self.check_serial(&error).await?;
+                    return Err(error.into());
+                }
                 Err(error) if count == 1 => {
                     self.check_serial(&error).await?;
                     self.refuse(pending.indexes[start], Misfit::new(cause(&error), describe(&error)))?;
@@ -204,14 +207,18 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Holds the rows if the table has run out of `AUTO_INCREMENT` values, which MySQL reports as a duplicate.
+    /// Holds the rows if the table has run out of `AUTO_INCREMENT` values, which MySQL can also report as a duplicate.
     async fn check_serial(&mut self, error: &Error) -> Result<(), Failure> {
-        let Some(serial) = self.writer.serial.as_ref().filter(|_| is_duplicate(error)) else { return Ok(()) };
-
+        let Some(serial) = &self.writer.serial else { return Ok(()) };
         let table = &self.writer.table;
         let name = quote(&serial.name);
-        let select = format!("SELECT 1 FROM {table} WHERE {name} = ? LIMIT 1");
-        if self.connection.select::<i64>(&select, (serial.max_integer(),)).await?.is_empty() {
+
+        let mut is_exhausted = is_serial_exhausted(error);
+        if is_duplicate(error) {
+            let select = format!("SELECT 1 FROM {table} WHERE {name} = ? LIMIT 1");
+            is_exhausted = !self.connection.select::<i64>(&select, (serial.max_integer(),)).await?.is_empty();
+        }
+        if !is_exhausted {
             return Ok(());
         }
 

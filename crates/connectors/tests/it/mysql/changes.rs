@@ -45,7 +45,7 @@ pub fn rows_are_held_while_the_table_is_at_fault(server: &Mysql) {
     let url = json!({ "url": format!("mysql://tenant@{}/test", server.address()) });
     let mut job = running(server, "faulty", json!({ "id": "int" }), url, json!({ "id": 0 }));
 
-    let exhausted = if server.is_mariadb() { "Out of range" } else { "has run out of numbers" };
+    let exhausted = "has run out of numbers";
     let mut count = 1;
     for (fault, cause, repair) in [
         ("ALTER TABLE faulty AUTO_INCREMENT = 125", exhausted, "ALTER TABLE faulty MODIFY n bigint AUTO_INCREMENT"),
