@@ -11,6 +11,7 @@ use squall::metrics::Counter;
 use squall::{
     BoltContext, Collector, Declarer, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value, ValueState,
 };
+use squall_component::api::BoltContextExt as _;
 use squall_sql::physical::{ClockFilter, Stay};
 
 use crate::builtin::Builtin;
@@ -184,6 +185,8 @@ impl Builtin for ClockBolt {
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
         let (filter, stopped) = spec.shape.clone();
+        // An operator empties the targets of an inactive pipeline before a reset.
+        context.hints().pauses_timers = true;
 
         Ok(Self {
             filter,

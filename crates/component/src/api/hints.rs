@@ -19,6 +19,8 @@ pub struct Hints {
     /// If set, an idle lane flushes the bolt at most every 10 ms, so that it combines more rows. This applies only under
     /// checkpoints, and never to the flush at a barrier.
     pub spacing: Option<FlushSpacing>,
+    /// Whether the bolt's processing-time timers wait while the topology is inactive, so that it emits nothing then.
+    pub pauses_timers: bool,
     /// After a restore, this is called for every key group of the component that has in-memory tables, including the
     /// groups of other tasks.
     pub rekey: Option<Rekey>,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use squall_component::api::{Bolt, BoltContext, Collector, Declarer, Next, Result, SpoutContext};
+use squall_component::api::{Bolt, BoltContext, BoltContextExt as _, Collector, Declarer, Next, Result, SpoutContext};
 use squall_component::output::OnError;
 use squall_component::program::{Code, Program};
 use squall_component::sink::{CommitId, Rejects, Rows, Sink, SinkError};
@@ -383,4 +383,49 @@ async fn state_does_not_expire_while_the_topology_is_inactive() {
         advance(&mut run, 3).await;
         assert_eq!(lock(&connector.external).written, written);
     }
+}
+
+/// Emits a row 10 s after each input row, but not while the topology is inactive.
+struct Delay(Option<TimerHandle<i64>>);
+
+impl Bolt for Delay {
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        context.hints().pauses_timers = true;
+        self.0 = Some(context.timers("due")?);
+        Ok(())
+    }
+
+    fn execute(&mut self, _: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        out.set_timer(self.0.as_ref().unwrap(), &0_i64, out.now() + SECOND * 10);
+        Ok(())
+    }
+
+    fn timer(&mut self, _: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        out.emit((0_i64,));
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_can_wait_while_the_topology_is_inactive() {
+    let connector = Connector::default();
+    let delay = component("window", Some("in"), |it| {
+        _ = it.stream("default", ["at"]).timers::<i64>("due", TimeDomain::Processing)
+    });
+    let program =
+        program_with(&connector, SourceSettings::default(), Code::bolt(|| Delay(None)), |it| it.components[1] = delay);
+    let mut run = LocalRun::start(&program, &options(), Duration::ZERO).await.unwrap();
+
+    let mut batch = RecordBatch::new(1);
+    batch.push([Value::Timestamp(Timestamp::from_millis(1_000_000))]);
+    connector.send(batch);
+    advance(&mut run, 3).await;
+
+    run.slot.deactivate();
+    advance(&mut run, 60).await;
+    assert_eq!(lock(&connector.external).written, 0);
+
+    run.slot.activate();
+    advance(&mut run, 4).await;
+    assert_eq!(lock(&connector.external).written, 1);
 }

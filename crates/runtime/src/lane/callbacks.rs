@@ -9,6 +9,7 @@ use squall_engine::state::TimeDomain;
 use squall_types::{KeyGroup, Timestamp};
 
 use super::node::{Node, TaskCell};
+use crate::control::Phase;
 
 /// The most timers that fire before the lane sends their output and may yield its core.
 const TIMERS_PER_STEP: usize = 64;
@@ -75,8 +76,18 @@ impl Node {
         }
     }
 
+    /// Holds or releases the timers of a bolt that asks for it. A topology that stops while it is inactive keeps them held.
+    pub fn follow_phase(&mut self, phase: Phase) {
+        if phase <= Phase::Active {
+            self.holds_timers = phase < Phase::Active && self.hints.first().is_some_and(|hints| hints.pauses_timers);
+        }
+    }
+
     /// Returns the time of the earliest timer in a domain.
     pub fn next_timer(&mut self, domain: TimeDomain) -> Option<Timestamp> {
+        if self.holds_timers && domain == TimeDomain::Processing {
+            return None;
+        }
         // All tasks run the same code, so one tells whether the bolt uses timers.
         if !self.tasks.iter().find(|cell| !cell.is_gone()).is_some_and(|cell| cell.state().has_timers()) {
             return None;

@@ -445,8 +445,12 @@ impl Chain {
     pub fn timer_deadline_ns(&mut self) -> Option<u64> {
         /// Caps the wait, so that the deadline cannot overflow. The lane computes it again when it wakes.
         const LONGEST_US: i64 = 3_600_000_000;
-        /// The interval between checks of the system clock, which may be set forward past a timer.
+        /// The interval between checks of the system clock, which may be set forward past a timer, and of held timers.
         const RECHECK_US: i64 = 1_000_000;
+        if self.nodes[0].holds_timers {
+            return Some(self.last_ns + RECHECK_US.unsigned_abs() * 1_000);
+        }
+
         let longest_us = if self.run.clock.can_jump() { RECHECK_US } else { LONGEST_US };
         let next = self.nodes[0].next_timer(TimeDomain::Processing)?;
         let wait_us = next.micros().saturating_sub(self.run.clock.timestamp(self.last_ns).micros());

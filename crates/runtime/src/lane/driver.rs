@@ -245,6 +245,7 @@ impl<H: Head> Lane<H> {
     fn service(&mut self, waited_ns: u64) {
         self.serviced = true;
         self.update_expiry();
+        self.chain.nodes[0].follow_phase(self.control.phase());
         self.chain.refresh_routes();
         self.chain.take_returns();
         self.transfer.handle_commands(&mut self.chain, &self.control.health);

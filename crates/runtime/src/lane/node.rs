@@ -119,6 +119,8 @@ pub struct Node {
     pub(super) hints: Vec<Hints>,
     /// Set if the bolt [spaces its flushes](Hints::spacing).
     pub(super) spacing: Option<Spacing>,
+    /// Whether the processing-time timers [wait](Hints::pauses_timers) for the topology to become active.
+    pub(super) holds_timers: bool,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
     /// Whether a pending event-time timer keeps the node from being idle.
@@ -157,6 +159,7 @@ impl Node {
             flushes: None,
             hints: Vec::new(),
             spacing: None,
+            holds_timers: false,
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
             emitted_until: None,

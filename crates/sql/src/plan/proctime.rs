@@ -106,6 +106,11 @@ pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), S
     let Some((call, span)) = crate::visit::expressions_mut(query, replace).break_value() else { return Ok(()) };
     let (need, help) = if mentioned.is_empty() {
         ("a FROM clause", "add FROM with a stream")
+    } else if call == "now" {
+        (
+            "a query that reads one source directly",
+            "select it in such a query; for the current time, set `follow_clock`",
+        )
     } else {
         ("a query that reads one source directly", "select it in such a query, and use its column here")
     };

@@ -165,8 +165,8 @@ fn keeps_store(name: &TopologyName, old: &Deployed, new: &Checked, options: Upgr
     let (cause, next_step) = match (location(old.shape().checked()), location(new)) {
         (_, None) if !options.in_place => (
             format!("topology {name} has checkpoints and the new version does not, so it cannot take over the state"),
-            "turn checkpoints on, or use --in-place to start with empty state and the source positions from before \
-             checkpoints were turned on"
+            "turn checkpoints on, which a pipeline without state does with `[checkpoints]`; or update in place, to start \
+             with empty state and the source positions from before checkpoints were turned on"
                 .to_owned(),
         ),
         (Some(old), Some(new)) if old != new => (
