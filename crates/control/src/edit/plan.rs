@@ -120,6 +120,10 @@ pub struct Node {
     /// For totals from which a condition removes keys, a hash of the part of the query that has the condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
+    /// For a query that removes rows, hashes of the steps through which its removals pass. The empty name stands for its
+    /// conditions, and each other one for a column. Release 0.4 did not record them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub removal_steps: BTreeMap<String, String>,
     /// The streams that it reads. A query lists them in the order in which it names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,

@@ -96,7 +96,9 @@ pub enum Harm {
     Moved { name: String, added: String, before: String, after: String },
     #[error("`{name}` would start without the state of `{earlier}`, and write partial results to `{sink}`")]
     Emptied { name: String, sink: String, earlier: String },
-    #[error("the condition on the totals in `{name}` has changed, so `{sink}` would keep rows that no longer meet it")]
+    #[error(
+        "`{name}` filters or computes its updating rows in another way, so `{sink}` would keep rows that nothing removes"
+    )]
     Undeleted { name: String, sink: String },
     #[error("`{name}` has a new slot, so the targets would keep changes from after the savepoint that no longer hold")]
     NewSlot { name: String },
@@ -155,7 +157,7 @@ impl Obstacle {
             Self::Unreached { name } => format!("also pass --reset {name}"),
             Self::Alert { name } => format!("also pass --reset {name}, which forgets them without resolving them"),
             Self::Log { name } | Self::Windows { name } => {
-                format!("give `{name}` a new target, or empty its target and also pass --reset {name}")
+                format!("empty the target of `{name}` or give it a new one, and also pass --reset {name}")
             }
             _ => {
                 "run the new file under another name with new targets; or deactivate the pipeline, empty its targets, \

@@ -129,9 +129,9 @@ fn stale_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
     Some(Harm::Changed { name, input: input.name.clone() })
 }
 
-/// Finds a sink that deletes rows, behind a condition on totals that has changed.
+/// Finds a sink that deletes rows, behind a step that has changed and through which removals pass.
 ///
-/// A key is deleted only if its previous total passes the condition. One that passed only the old condition would stay.
+/// A key is deleted only if its previous row passes a condition. One that passed only the old condition would stay.
 fn undeleted_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
     // Only a sink that gets removals has a part with state, unless a bolt before it has turned them into rows.
     let deletes =
@@ -140,8 +140,14 @@ fn undeleted_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
         return None;
     }
 
-    let is_changed = |it: &&Node| it.filter.is_some() && comparison.kept(it).is_none_or(|old| old.filter != it.filter);
-    let bolt = comparison.new.upstream(node).into_iter().find(is_changed)?;
+    let has_other_filter =
+        |it: &Node| it.filter.is_some() && comparison.kept(it).is_none_or(|old| old.filter != it.filter);
+    let has_other_step = |it: &Node| {
+        let differs = |(name, hash): (&String, &String)| it.removal_steps.get(name).is_some_and(|new| new != hash);
+        comparison.kept(it).is_some_and(|old| old.logic != it.logic && old.removal_steps.iter().any(differs))
+    };
+
+    let bolt = comparison.new.upstream(node).into_iter().find(|it| has_other_filter(it) || has_other_step(it))?;
     Some(Harm::Undeleted { name: bolt.name.clone(), sink: node.name.clone() })
 }
 

@@ -73,6 +73,9 @@ impl Pipeline {
                 if node.output == Output::Totals && self.schema_of(component).removes_rows() {
                     node.filter = Some(self.logic_after_grouping(component).unwrap_or_else(|| node.logic.clone()));
                 }
+                if node.output == Output::Changes {
+                    node.removal_steps = self.hash_removal_steps(component);
+                }
             }
             Kind::Sink { connector, reading, .. } => {
                 node.role = Role::Sink;
@@ -134,12 +137,25 @@ impl Pipeline {
                 Operator::Clock(_) if self.reaches_as_appended_rows(component) => {
                     Some("`follow_clock` to delay the rows of a sink or an alert")
                 }
+                // Rows that leave during the rebuild are never removed, and only an unshared target reports them as stale.
+                Operator::Clock(filter) if filter.removes_rows() && self.reaches_shared_target(component) => {
+                    Some("`follow_clock` before a sink with `shared_target`")
+                }
                 Operator::Current(_) | Operator::Temporal(_) if inputs().any(squall_sql::StreamSchema::is_updating) => {
                     Some("a temporal join against an updating result")
                 }
                 _ => None,
             }),
         }
+    }
+
+    fn reaches_shared_target(&self, bolt: &Component) -> bool {
+        let is_shared = |sink: &&Component| {
+            let option = self.options_of(sink.section(), &sink.id).and_then(|options| options.get("shared_target"));
+            option.is_some_and(|node| node.item == document::Item::Bool(true))
+        };
+
+        self.components.iter().filter(is_shared).any(|sink| self.upstream(sink).any(|it| it.id == bolt.id))
     }
 
     /// Returns `true` if a sink or an alert after a bolt reads rows that only append.

@@ -3,7 +3,7 @@
 //! Checkpoints store the hashes, and a later release compares its own with them. They therefore come from the file's text
 //! and not from the planner, and the text that is hashed must not change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::Path;
 
@@ -114,6 +114,25 @@ impl Pipeline {
         add(&mut hash, rest);
         self.hash_params(&[rest], &mut hash);
         Some(format!("{:016x}", hash.digest()))
+    }
+
+    /// Returns the hashes for [`Node::removal_steps`](squall_control::edit::Node::removal_steps).
+    pub(super) fn hash_removal_steps(&self, component: &Component) -> BTreeMap<String, String> {
+        let Kind::Query { query, .. } = &component.kind else { return BTreeMap::new() };
+        let steps = query.removal_steps();
+
+        let mut hashes = BTreeMap::new();
+        for (name, texts) in steps.columns.iter().chain([(&String::new(), &steps.conditions)]) {
+            let texts = Vec::from_iter(texts.iter().map(String::as_str));
+
+            let mut hash = Xxh3::new();
+            for text in &texts {
+                add(&mut hash, text);
+            }
+            self.hash_params(&texts, &mut hash);
+            hashes.insert(name.clone(), format!("{:016x}", hash.digest()));
+        }
+        hashes
     }
 
     /// Returns a hash of all options that can affect the results, including those that no review refuses.

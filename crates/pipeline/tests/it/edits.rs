@@ -210,6 +210,31 @@ fn a_condition_on_totals_cannot_change_before_a_sink_that_deletes() {
 }
 
 #[test]
+fn a_step_that_removals_pass_cannot_change_inside_a_query() {
+    let with = |sql: &str| {
+        let head = LOG.split("[bolt").next().unwrap();
+        format!("{head}[bolt.q]\nsql = '{sql}'\n[sink.out]\ntype = 'stdout'\ninput = 'q'\nformat = 'debezium-json'")
+    };
+    let above = "SELECT shop, cents FROM sales WHERE cents > (SELECT avg(cents) FROM sales)";
+    let top = "SELECT shop, cents FROM (SELECT *, row_number() OVER (ORDER BY cents DESC) AS rank FROM sales WHERE cents > 0) \
+               WHERE rank <= 2";
+    let latest =
+        "SELECT * FROM (SELECT DISTINCT ON (shop) shop, cents FROM sales ORDER BY shop, cents) WHERE cents > $least";
+
+    for (old, new) in [
+        (with(above), with(&above.replace('>', "<"))),
+        (with(top), with(&format!("{top} AND cents + rank < 50"))),
+        (with(top), with(&top.replace("shop, cents FROM", "shop, cents * 2 AS cents FROM"))),
+        (with(latest), with(latest).replace("least = 0", "least = 1")),
+    ] {
+        Version::of(&old).refuses(&new, "`out` would keep rows", &["out"]);
+    }
+
+    // This filter comes before the ranks, so no removal passes it.
+    Version::of(&with(top)).edit(&with(&top.replace("cents > 0", "cents > 5")), &[]);
+}
+
+#[test]
 fn an_aggregate_over_running_totals_cannot_start_late() {
     let filtered = "[bolt.large]\nsql = 'SELECT * FROM totals WHERE total > 9'\n";
     let sum = |input| format!("[bolt.n]\nsql = 'SELECT total, count(*) AS n FROM {input} GROUP BY total'\n");

@@ -34,6 +34,7 @@ mod predicate;
 mod proctime;
 mod query;
 mod relation;
+mod removals;
 mod rules;
 mod schema;
 mod select;
@@ -123,6 +124,7 @@ pub struct Query {
     ignores_order: bool,
     has_open_windows: bool,
     explanation: String,
+    removal_steps: removals::RemovalSteps,
 }
 
 impl Query {
@@ -222,6 +224,11 @@ impl Query {
     /// Returns the plan as indented lines, with the state that each operator keeps.
     pub fn explain(&self) -> &str {
         &self.explanation
+    }
+
+    /// Returns the steps that an edit must keep, if the query's readers apply its removals.
+    pub fn removal_steps(&self) -> &physical::RemovalSteps {
+        &self.removal_steps
     }
 
     /// Returns `true` if the query has keyed state: it aggregates, ranks or joins two streams.

@@ -11,6 +11,7 @@ pub use super::nodes::{
 };
 pub use super::over::NESTED_ORDER;
 pub use super::planner::INSERT_ALIAS;
+pub use super::removals::RemovalSteps;
 pub use super::rules::{Demand, JoinRange, Threshold};
 pub use super::schema::{VERSION_COLUMNS, VERSIONS};
 pub use super::spans::Spans;

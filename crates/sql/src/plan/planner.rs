@@ -236,6 +236,7 @@ impl<'a> Planner<'a> {
                 ..output_schema(&tree, names, &plan.nodes, lineage)?
             },
             explanation: explain::explain(&tree, &plan),
+            removal_steps: super::removals::RemovalSteps::of(&tree),
             plan,
             stages: OnceLock::new(),
             streams: self.streams.clone(),

@@ -134,6 +134,9 @@ fn a_result_that_follows_the_clock_can_be_rebuilt() {
     assert!(!continues(&old, &new));
     assert_eq!(modes(&old, &new), "out=Rewrite sales=Replay totals=Compute");
 
+    let shared = format!("{old}shared_target = true");
+    assert!(reviewed(&shared, &shared, rebuild()).unwrap_err().to_string().contains("`shared_target`"));
+
     let due = recent("at <= now()");
     assert_eq!(modes(&due, &doubled(&due)), "out=Rewrite sales=Replay totals=Compute");
 }
