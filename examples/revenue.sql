@@ -2,6 +2,8 @@
 --
 --   squall run examples/revenue.sql
 
+SET 'squall.dialect' = 'flink';
+
 CREATE TABLE orders (
   shop INT,
   price DECIMAL(6, 2),

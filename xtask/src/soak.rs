@@ -34,6 +34,8 @@ pub enum Step {
     Storm,
     /// Ten thousand random queries, compared with PostgreSQL.
     Queries,
+    /// The listed expressions and random combinations of them, compared with Flink.
+    Flink,
     /// The queries of TPC-H and TPC-DS, compared with DuckDB.
     Tpc,
     /// Fresh seeds of both simulations.
@@ -118,6 +120,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
             soak_tests("squall-operators", "random::soak::")?;
             soak_tests("squall-pipeline", "agreement::soak::")
         });
+    }
+    if wanted(Step::Flink) {
+        steps.run("flink", || soak_tests("squall-operators", "flink::soak::"));
     }
     if wanted(Step::Tpc) {
         steps.run("tpc", || bench::run(&bench::Options::TPC));

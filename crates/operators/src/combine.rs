@@ -189,7 +189,7 @@ impl Builtin for CombineBolt {
     }
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
-        let (WindowAggregate { aggregation, window }, corrections) = spec.shape.clone();
+        let (WindowAggregate { aggregation, window, .. }, corrections) = spec.shape.clone();
         let partials = Partials {
             aggregation,
             pane: window.pane(),

@@ -239,6 +239,7 @@ impl Instance<'_> {
                     window: it.window,
                     input,
                     corrections: self.corrections(),
+                    overlap: it.overlap,
                 };
 
                 let reach = plan.reach();

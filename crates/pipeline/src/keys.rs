@@ -53,18 +53,25 @@ pub(crate) struct TopKeys {
 pub(crate) enum Dialect {
     #[default]
     Squall,
+    Flink,
     RisingWave,
 }
 
 impl Dialect {
-    pub const ALL: [Self; 2] = [Self::Squall, Self::RisingWave];
+    pub const ALL: [Self; 3] = [Self::Squall, Self::Flink, Self::RisingWave];
 
     /// Returns the value of the key `dialect`. Checkpoints store a hash of it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Squall => "squall",
+            Self::Flink => "flink",
             Self::RisingWave => "risingwave",
         }
+    }
+
+    /// Returns the dialect with a name, in any case.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|dialect| dialect.name().eq_ignore_ascii_case(name))
     }
 
     /// Returns the default of a bolt's `follow_clock`.
@@ -77,6 +84,7 @@ impl From<Dialect> for squall_sql::Dialect {
     fn from(dialect: Dialect) -> Self {
         match dialect {
             Dialect::Squall => Self::Squall,
+            Dialect::Flink => Self::Flink,
             Dialect::RisingWave => Self::RisingWave,
         }
     }
@@ -211,6 +219,10 @@ pub(crate) struct SpoutKeys {
     /// Declares that `path` names the same files on every worker.
     #[serde(default)]
     pub shared: bool,
+    /// For the dialect `flink`: the types that columns have there, such as `{ n = "INT", at = "TIMESTAMP(3)" }`. An `int`
+    /// defaults to `BIGINT`, and a `float` to `DOUBLE`.
+    #[serde(default)]
+    pub flink_types: BTreeMap<String, String>,
 }
 
 /// The handling of a row that is more than `max_delay` behind.
@@ -367,6 +379,9 @@ pub(crate) struct TableKeys {
     /// Declares that `path` names the same file on every worker.
     #[serde(default)]
     pub shared: bool,
+    /// As for a source.
+    #[serde(default)]
+    pub flink_types: BTreeMap<String, String>,
 }
 
 /// A complete result, which clients read from the pipeline's checkpoints.

@@ -48,3 +48,4 @@ pub use outline::{ComponentOutline, Outline, ResultOutline, Role};
 pub use problem::{InvalidFile, Problem};
 pub use scaffold::scaffold;
 pub use schema::{option_schemas, option_types, schema};
+pub use sql_file::{DIALECTS, script_in_dialect};

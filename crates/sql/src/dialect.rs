@@ -7,6 +7,8 @@ pub enum Dialect {
     /// Squall's own rules, in which expressions follow PostgreSQL.
     #[default]
     Squall,
+    /// Flink 2.3, with the time zone UTC and the locale `en_US`.
+    Flink,
     /// RisingWave. A window over a stream without an event time updates as its rows arrive.
     RisingWave,
 }

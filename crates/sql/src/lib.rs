@@ -18,6 +18,8 @@ pub use expr::call::function_names;
 #[doc(hidden)]
 pub use expr::members::UNKNOWN_MEMBER;
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
+#[doc(hidden)]
+pub use functions::flink::types::Narrow;
 pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};
 #[doc(hidden)]

@@ -45,6 +45,7 @@ pub struct Notes(Arc<Mutex<Collected>>);
 struct Collected {
     places: BTreeSet<(Span, String)>,
     warnings: BTreeSet<String>,
+    differs_from_flink: bool,
 }
 
 impl Notes {
@@ -64,6 +65,11 @@ impl Notes {
     pub fn warnings(&self) -> Vec<String> {
         lock(&self.0).warnings.iter().cloned().collect()
     }
+
+    /// Returns `true` if a warning is about a form that Flink's [dialect](crate::Dialect) would replace.
+    pub fn differs_from_flink(&self) -> bool {
+        lock(&self.0).differs_from_flink
+    }
 }
 
 /// The revision that an environment asks for, and the place for its notes.
@@ -73,6 +79,8 @@ pub(crate) struct Rules {
     pub notes: Option<Notes>,
     /// Whether these are the rules of one pass of [`choose`](Self::choose).
     is_pass: bool,
+    /// Whether the dialect is newer than the revisions. It has only the latest, so no place is noted.
+    is_fixed: bool,
     /// The places at which the first pass has computed on decimals.
     first_decimals: Arc<BTreeSet<Span>>,
     /// Whether this pass has bound an expression that stores JSON's `null` in a column.
@@ -80,13 +88,30 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
+    pub fn set_revision(&mut self, revision: Revision) {
+        if !self.is_fixed {
+            self.revision = revision;
+        }
+    }
+
+    /// Uses the latest revision in one pass from now on.
+    pub fn fix(&mut self) {
+        self.revision = Revision::LATEST;
+        self.is_fixed = true;
+    }
+
+    /// Returns these rules for another query.
+    pub fn for_query(&self) -> Self {
+        Self { stores_json_null: Arc::default(), ..self.clone() }
+    }
+
     pub fn is_revised(&self) -> bool {
         self.revision > Revision::First
     }
 
     /// Returns `true` if the first revision has used floats for a computation on decimals. It must keep their range.
     pub fn was_float(&self, span: Span) -> bool {
-        self.is_revised() && !self.first_decimals.contains(&span)
+        self.is_revised() && !self.is_fixed && !self.first_decimals.contains(&span)
     }
 
     /// Returns `true` if the JSON columns of the query can hold the [marker](crate::functions::json::mark) for `null`.
@@ -101,7 +126,7 @@ impl Rules {
 
     /// Notes a place where the revision can matter.
     pub fn note(&self, span: Span, description: &dyn Display) {
-        if let Some(notes) = &self.notes {
+        if let Some(notes) = self.notes.as_ref().filter(|_| !self.is_fixed) {
             lock(&notes.0).places.insert((span, description.to_string()));
         }
     }
@@ -120,9 +145,17 @@ impl Rules {
         }
     }
 
+    /// Adds a warning about a form that Flink's dialect would replace.
+    pub fn warn_of_flink(&self, warning: String) {
+        self.warn(warning);
+        if let Some(notes) = &self.notes {
+            lock(&notes.0).differs_from_flink = true;
+        }
+    }
+
     /// Returns `true` if one pass with these rules is enough.
     pub fn is_final(&self) -> bool {
-        self.is_pass || !self.is_revised() && self.notes.is_none()
+        self.is_pass || self.is_fixed || !self.is_revised() && self.notes.is_none()
     }
 
     /// Runs both passes, and returns the result that applies.

@@ -19,6 +19,10 @@ pub(crate) const ASOF_JOIN: &str = "squall.asof_join";
 /// The named argument that holds the keys in `SESSION(TABLE t PARTITION BY keys, ...)`.
 pub(crate) const PARTITION: &str = "squall.partition";
 
+/// The named arguments that the clauses `ON EMPTY` and `ON ERROR` of `JSON_VALUE` become.
+pub(crate) const ON_EMPTY: &str = "squall.on_empty";
+pub(crate) const ON_ERROR: &str = "squall.on_error";
+
 const WINDOWS: [&str; 4] = ["TUMBLE", "HOP", "SESSION", "CUMULATE"];
 /// PostgreSQL reads these words after an interval as a column alias, and the amount as seconds.
 const UNITS: [&str; 12] = [
@@ -64,6 +68,7 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         tokens.asof_join(at);
         tokens.system_time(at);
         tokens.json_pairs(at);
+        tokens.json_fallbacks(at);
         tokens.nested_type(at);
         tokens.map_constructor(at);
         tokens.other_words(at);
@@ -191,6 +196,53 @@ impl Tokens {
             }
             next = self.closing(next).unwrap_or(next) + 1;
         }
+    }
+
+    /// In `JSON_VALUE`, `NULL ON EMPTY`, `DEFAULT x ON ERROR` and the like become named arguments before `RETURNING`.
+    /// `ERROR` becomes empty bytes, which no default can be.
+    fn json_fallbacks(&mut self, at: usize) {
+        let Some(close) = self.is_any(at, &["JSON_VALUE"]).then(|| self.closing(at + 1)).flatten() else { return };
+
+        let mut outer = Vec::new();
+        let mut next = at + 2;
+        while next < close {
+            outer.push(next);
+            next = self.closing(next).unwrap_or(next) + 1;
+        }
+
+        let mut arguments = Vec::new();
+        let mut end = close;
+        while end >= at + 5 && self.is_any(end - 2, &["ON"]) && self.is_any(end - 1, &["EMPTY", "ERROR"]) {
+            let name = if self.is_any(end - 1, &["EMPTY"]) { ON_EMPTY } else { ON_ERROR };
+            let span = self.0[end - 1].span;
+            let spanned = |token| TokenWithSpan::new(token, span);
+            arguments.extend([Token::Comma, Token::make_word(name, Some('"')), Token::RArrow].map(spanned));
+
+            let is_word = self.is_any(end - 3, &["NULL", "ERROR"]) && !self.is_any(end - 4, &["DEFAULT"]);
+            let default = outer.iter().copied().rfind(|start| *start < end - 3 && self.is_any(*start, &["DEFAULT"]));
+            match default {
+                _ if is_word && self.is_any(end - 3, &["ERROR"]) => {
+                    let bytes =
+                        [Token::SingleQuotedString(String::new()), Token::DoubleColon, Token::make_keyword("BYTEA")];
+                    arguments.extend(bytes.map(spanned));
+                    end -= 3;
+                }
+                _ if is_word => {
+                    arguments.push(self.0[end - 3].clone());
+                    end -= 3;
+                }
+                Some(start) => {
+                    arguments.extend_from_slice(&self.0[start + 1..end - 2]);
+                    end = start;
+                }
+                None => return,
+            }
+        }
+
+        let returning = outer.into_iter().find(|start| *start < end && self.is_any(*start, &["RETURNING"]));
+        self.0.drain(end..close);
+        let place = returning.unwrap_or(end);
+        self.0.splice(place..place, arguments);
     }
 
     /// `TABLE(TUMBLE(...))` becomes `TUMBLE(...)`.

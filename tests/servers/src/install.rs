@@ -7,6 +7,7 @@ use std::process::Command;
 use crate::process::run;
 
 const DEBEZIUM_VERSION: &str = "3.6.1.Final";
+const FLINK_VERSION: &str = "2.3.0";
 const KAFKA_VERSION: &str = "4.3.1";
 const MYSQL_VERSION: &str = "9.6";
 /// Later major versions need Java 21.
@@ -229,6 +230,13 @@ pub(crate) fn opensearch() -> PathBuf {
     java_compiler();
     require("curl", "curl");
     maven_install("opensearch", OPENSEARCH_VERSION, include_str!("opensearch.pom.xml"))
+}
+
+/// Installs Java with its compiler and Flink, and returns Flink's class path.
+pub(crate) fn flink() -> PathBuf {
+    let _lock = lock("flink");
+    java_compiler();
+    maven_install("flink", FLINK_VERSION, include_str!("flink.pom.xml"))
 }
 
 /// Returns the path of SeaweedFS's `weed`: conda-forge's build, or else the one on the `PATH`.

@@ -39,6 +39,8 @@ pub struct TopologyArgs {
     /// Override a parameter of a pipeline
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
+    #[command(flatten)]
+    dialect: pipeline::DialectArg,
     /// The squall binary that runs a pipeline on the workers [default: this binary]
     #[arg(long, value_name = "BINARY")]
     runtime: Option<PathBuf>,
@@ -145,6 +147,7 @@ impl TopologyArgs {
                 pipeline::prepare(
                     file,
                     &self.params,
+                    &self.dialect,
                     self.runtime.as_deref(),
                     self.continues(),
                     &self.edit.reset,
@@ -155,6 +158,7 @@ impl TopologyArgs {
             None if self.runtime.is_some() || !self.params.is_empty() => {
                 return wrong("--param and --runtime apply only to a pipeline");
             }
+            None if self.dialect.is_set() => return wrong("--dialect applies only to a pipeline"),
             None if self.edit.first().is_some() => {
                 return wrong("--reset, --rebuild and --delete-stale apply only to a pipeline");
             }

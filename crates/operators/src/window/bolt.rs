@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     /// The fields of the rows that the combining bolt reads.
     pub input: Vec<String>,
     pub corrections: Corrections,
+    /// See [`WindowAggregate::overlap`](squall_sql::physical::WindowAggregate::overlap).
+    pub overlap: i64,
 }
 
 /// A window that idleness has closed.
@@ -243,6 +245,8 @@ impl<W: Windows> WindowBolt<W> {
 
     /// Puts a window's keys, times and aggregates into `result`.
     fn finish(&mut self, key: &[Value], closed: &Closed, end: i64) -> Checked {
+        let end = end - self.plan.overlap;
+
         self.result.clear();
         self.result.extend(key.iter().cloned().chain([closed.start, end, end - 1].map(timestamp)));
         self.plan.aggregation.finish(&closed.accumulators, &mut self.result).map_err(|error| error.to_string())
@@ -327,6 +331,10 @@ impl<W: Windows> Builtin for WindowBolt<W> {
             since: replay_start(plan.window, context)?,
             transformer: Transformer::open(setup, context)?,
         })
+    }
+
+    fn watermark_delay(&self) -> std::time::Duration {
+        std::time::Duration::from_micros(self.plan.overlap.unsigned_abs())
     }
 
     fn emits_on_event_timers(&self) -> bool {

@@ -9,6 +9,7 @@ mod dialects;
 mod distinct;
 mod errors;
 mod event_time;
+mod flink;
 mod functions;
 mod growth;
 mod idle;

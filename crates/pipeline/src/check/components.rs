@@ -1,5 +1,7 @@
 //! Checks the options of each spout, bolt, sink and table, and records the columns of its streams.
 
+use std::collections::BTreeMap;
+
 use squall::{Column, DataType};
 use squall_connectors::registry::{OptionError, missing_feature, missing_sink_option};
 use squall_formats::Fields;
@@ -11,7 +13,7 @@ use super::Checker;
 use super::graph::{Declared, LATE_HELP, Section, report_sql};
 use crate::connectors::ConnectorType;
 use crate::document::{Item, Node, span_in_string, write};
-use crate::keys::{CommonKeys, IMPLICIT_ARRIVAL, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
+use crate::keys::{CommonKeys, Dialect, IMPLICIT_ARRIVAL, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
 use crate::model::{Component, Kind, Operators, Table, owner};
 use crate::operators::{OPERATORS, OperatorType};
 use crate::options::{keys_of, schema_of};
@@ -68,6 +70,7 @@ impl Checker<'_> {
         let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
         let columns = checked.or_else(|| Self::declared_columns(node))?;
         self.catalog.tables.insert(it.id().to_owned(), columns.clone());
+        self.declare_flink_types(it, &keys.as_ref()?.flink_types, &columns);
         if keys.as_ref()?.refresh.is_some_and(|every| every.0.as_secs() == 0) {
             self.reader.problems.at(&node.span_of(["refresh"]), "`refresh` must be at least 1s");
         }
@@ -139,6 +142,9 @@ impl Checker<'_> {
         let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
         let mut schema = StreamSchema::new(checked.or_else(|| Self::declared_columns(node))?);
         self.check_field_names(node);
+        if let Some(keys) = &keys {
+            self.declare_flink_types(it, &keys.flink_types, &schema.columns);
+        }
         if keys.as_ref().is_some_and(|keys: &SpoutKeys| keys.rejected_bytes) {
             let mut settings = squall::SourceSettings::default();
             settings.rejected_bytes = true;
@@ -179,6 +185,31 @@ impl Checker<'_> {
         }
         self.catalog.streams.insert(it.id().to_owned(), schema);
         Some((type_name?, Kind::Source { connector: connector?, keys: keys? }))
+    }
+
+    fn declare_flink_types(&mut self, it: &Declared<'_>, types: &BTreeMap<String, String>, columns: &[Column]) {
+        let problems = &mut self.reader.problems;
+
+        for (name, flink_type) in types {
+            let span = it.entry.node.span_of(["flink_types", name]);
+            if self.dialect != Dialect::Flink {
+                problems.at(&span, "`flink_types` applies only to Flink's dialect").help("set dialect = \"flink\"");
+                return;
+            }
+
+            let Some(column) = columns.iter().find(|column| column.name == *name) else {
+                let known = columns.iter().map(|column| column.name.as_str());
+                problems.at(&span, format!("unknown column `{name}`")).suggest(name, known);
+                continue;
+            };
+
+            let streams = [it.id().to_owned(), format!("{}.late", it.id())];
+            let declared =
+                streams.iter().try_for_each(|input| self.catalog.env.declare_type(input, column, flink_type));
+            if let Err(error) = declared {
+                problems.at(&span, &error.message).help = error.help;
+            }
+        }
     }
 
     /// Refuses a field name that looks like a column's heading, which belongs in `path`.

@@ -121,7 +121,7 @@ impl Pipeline {
 
         let mut checker = Checker::new(text, &readable, problems);
         checker.catalog.env.params = params.sql_values();
-        if sql_file::is_for_flink(file, text) {
+        if root.get("dialect").is_none() && sql_file::is_for_flink(file, text) {
             checker.catalog.env.compare_with_flink();
         }
         let top = checker.top_level(&root);

@@ -3,7 +3,7 @@
 use squall::DataType;
 use squall_sql::StreamSchema;
 
-use super::connectors::shape::{KEY_COLUMN, Output, Updates, Writing};
+use super::connectors::shape::{KEY_COLUMN, KeyEncoding, Output, Updates, Writing};
 use super::options::Options;
 use super::syntax::ast::{Insert, Type, Word};
 use super::text::{Sql, identifier, literal};
@@ -49,27 +49,44 @@ pub(super) fn convert(
     let positions = positions(insert, result, writing, options)?;
 
     let mut items = Vec::from_iter(writing.label.iter().map(|label| (LABEL_COLUMN, literal(label))));
+    let mut key_values = Vec::new();
     for (output, position) in writing.columns.iter().zip(&positions) {
         let Output { name, declared, .. } = output;
         let Some(index) = *position else {
-            items.push((name, format!("CAST(NULL AS {declared})")));
+            let null = format!("CAST(NULL AS {})", declared.cast_name());
+            key_values.push(null.clone());
+            items.push((name, if output.is_raw { raw_bytes(&null, *declared) } else { null }));
             continue;
         };
 
         let from = result.columns[index].data_type;
-        let Some(value) = cast(position_name(index), from, declared.data_type) else {
+        let Some(value) = cast(position_name(index), from, *declared) else {
             let message =
                 format!("column {} of the query has type {from}, but `{name}` has type {declared}", index + 1);
             let help = "columns are matched by position; reorder them, or add a CAST";
             options.refuse(&insert.table.span, message, help);
             return None;
         };
-        items.push((name, format_time(value, output)));
+
+        key_values.push(match &writing.key_encoding {
+            Some(KeyEncoding::Json { separator, .. }) if declared.is_as_flink => {
+                format_time(value.clone(), *declared, Some(*separator))
+            }
+            _ => format_time(value.clone(), *declared, output.separator),
+        });
+        if output.is_raw {
+            items.push((name, raw_bytes(&value, *declared)));
+        } else {
+            items.push((name, format_time(value, *declared, output.separator)));
+        }
     }
 
     let mut key = Vec::from_iter(writing.key.iter().filter_map(|name| items.iter().find(|it| it.0 == name).cloned()));
-    if let Some(prefix) = &writing.json_key {
-        key = vec![(KEY_COLUMN, json_object(&key, prefix))];
+    if let Some(encoding) = &writing.key_encoding {
+        let member = |name: &String| writing.columns.iter().zip(&key_values).find(|(output, _)| output.name == *name);
+        let members = Vec::from_iter(writing.key.iter().filter_map(member));
+
+        key = vec![(KEY_COLUMN, encode_key(&members, encoding))];
         items.extend(key.clone());
     }
 
@@ -168,7 +185,8 @@ pub(super) fn refuse_finer_groups(
 }
 
 /// Returns the SQL that converts a value, or `None` if the types are unrelated.
-fn cast(value: String, from: DataType, to: DataType) -> Option<String> {
+fn cast(value: String, from: DataType, declared: Type) -> Option<String> {
+    let to = declared.data_type;
     let is_number = |it: DataType| it.is_decimal() || matches!(it, DataType::Int | DataType::Float);
     let is_time = |it: DataType| matches!(it, DataType::Date | DataType::Timestamp);
     let is_list = |it: DataType| it.item().is_some() || it.base() == DataType::Json;
@@ -181,30 +199,53 @@ fn cast(value: String, from: DataType, to: DataType) -> Option<String> {
         _ if (is_list(from) && is_list(to)) || (is_time(from) && is_time(to)) => value,
         (DataType::Json, _) => format!("{value} #>> '{{}}'"),
         // Flink truncates, where a cast would round. This also gives its result for the average of ints.
-        (_, DataType::Int) if is_number(from) => format!("trunc({value})"),
+        (_, DataType::Int) if is_number(from) && !declared.is_as_flink => format!("trunc({value})"),
         _ if is_number(from) && is_number(to) => value,
         _ => return None,
     };
-    Some(format!("CAST({operand} AS {})", Type::from(to)))
+    Some(format!("CAST({operand} AS {})", declared.cast_name()))
 }
 
 /// Formats a timestamp as Flink does, without trailing zeros in its fraction.
-fn format_time(value: String, output: &Output) -> String {
-    let Some(separator) = output.separator else { return value };
+fn format_time(value: String, declared: Type, separator: Option<char>) -> String {
+    let Some(separator) = separator.filter(|_| declared.data_type == DataType::Timestamp) else { return value };
     let seconds = format!("YYYY-MM-DD\"{separator}\"HH24:MI:SS");
 
-    let text = match output.declared.size.unwrap_or(6).min(6) {
+    let text = match declared.size.unwrap_or(6).min(6) {
         0 => format!("to_char({value}, '{seconds}')"),
         digits => format!("rtrim(rtrim(to_char({value}, '{seconds}.FF{digits}'), '0'), '.')"),
     };
-    if output.declared.has_zone { format!("{text} || 'Z'") } else { text }
+    if declared.has_zone { format!("{text} || 'Z'") } else { text }
 }
 
-/// Returns the SQL for an object without spaces and with its members in order, because its bytes choose the partition.
-fn json_object(members: &[(&str, String)], prefix: &str) -> String {
-    let member = |(name, value): &(&str, String)| {
-        let name = serde_json::Value::from(name.strip_prefix(prefix).unwrap_or(name));
-        format!("{} || coalesce(to_jsonb({value})::text, 'null')", literal(&format!("{name}:")))
+fn raw_bytes(value: &str, declared: Type) -> String {
+    format!("\"RAW_BYTES\"({})", with_width(value, declared))
+}
+
+/// Gives a number the width of its column, on which its bytes and its text depend.
+fn with_width(value: &str, declared: Type) -> String {
+    match declared.data_type {
+        DataType::Int | DataType::Float => format!("CAST({value} AS {})", declared.cast_name()),
+        _ => value.to_owned(),
+    }
+}
+
+/// Returns the SQL for a message's key. An object has no spaces and its members in order, because its bytes choose the
+/// partition and identify the row.
+fn encode_key(members: &[(&Output, &String)], encoding: &KeyEncoding) -> String {
+    let KeyEncoding::Json { prefix, .. } = encoding else {
+        return members.iter().map(|(output, value)| raw_bytes(value, output.declared)).collect();
     };
-    format!("'{{' || {} || '}}'", Vec::from_iter(members.iter().map(member)).join(" || ',' || "))
+
+    let mut texts = Vec::new();
+    for (Output { name, declared, .. }, value) in members {
+        let name = serde_json::Value::from(name.strip_prefix(prefix).unwrap_or(name));
+        let json = if declared.is_as_flink {
+            format!("\"JSON_FIELD\"({})", with_width(value, *declared))
+        } else {
+            format!("coalesce(to_jsonb({value})::text, 'null')")
+        };
+        texts.push(format!("{} || {json}", literal(&format!("{name}:"))));
+    }
+    format!("'{{' || {} || '}}'", texts.join(" || ',' || "))
 }

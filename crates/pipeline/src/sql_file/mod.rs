@@ -25,16 +25,17 @@ use std::path::Path;
 use squall_sql::Revision;
 
 use self::queries::Graph;
-use self::syntax::ast::Script;
+use self::syntax::ast::{DIALECT, Script};
 use self::syntax::lexer::{Kind, tokens};
 use self::translate::Translator;
 use crate::document::Node;
+use crate::keys::Dialect;
 use crate::model::{Component, Pipeline};
 use crate::problem::{Problems, printable};
 
 /// The first tokens of scripts. None is a top-level key of a TOML file.
-const FIRST_TOKENS: [&str; 11] =
-    ["BEGIN", "CREATE", "DROP", "END", "EXECUTE", "INSERT", "SELECT", "SET", "USE", "WITH", ";"];
+const FIRST_TOKENS: [&str; 13] =
+    ["ADD", "BEGIN", "CREATE", "DROP", "END", "EXECUTE", "INSERT", "SELECT", "SET", "SHOW", "USE", "WITH", ";"];
 
 /// Returns `true` if a pipeline is written in SQL. A master gets the text without the name of its file.
 pub(crate) fn is_script(file: &str, text: &str) -> bool {
@@ -79,6 +80,9 @@ pub(crate) fn parse(
     if !problems.is_empty() {
         secrets::values(text).iter().for_each(|span| problems.hide(span));
         return None;
+    }
+    for span in &script.unused_values {
+        problems.hide(span);
     }
 
     let graph = Graph::new(&script, problems);
@@ -137,8 +141,25 @@ impl Pipeline {
             return text.to_owned();
         }
 
-        let is_ended = tokens(text).filter(|token| token.kind != Kind::Comment).last().is_some_and(|it| it.is(";"));
-        let separator = if is_ended { "\n" } else { "\n;\n" };
-        format!("{text}{separator}SET '{}' = {};\n", settings::NAME, text::literal(self.name()))
+        with_setting(text, settings::NAME, self.name())
     }
+}
+
+/// The names of the dialects.
+pub const DIALECTS: [&str; 3] = [Dialect::Squall.name(), Dialect::Flink.name(), Dialect::RisingWave.name()];
+
+/// Returns a script with a last statement that names its dialect, so that the choice is stored with it. Returns `None`
+/// if the file is not a script.
+pub fn script_in_dialect(file: &str, contents: &[u8], dialect: &str) -> Option<Vec<u8>> {
+    match str::from_utf8(contents) {
+        Ok(text) => is_script(file, text).then(|| with_setting(text, DIALECT, dialect).into_bytes()),
+        // The check reports the encoding.
+        Err(_) => Some(contents.to_vec()),
+    }
+}
+
+fn with_setting(script: &str, key: &str, value: &str) -> String {
+    let is_ended = tokens(script).filter(|token| token.kind != Kind::Comment).last().is_some_and(|it| it.is(";"));
+    let separator = if is_ended { "\n" } else { "\n;\n" };
+    format!("{script}{separator}SET '{key}' = {};\n", text::literal(value))
 }

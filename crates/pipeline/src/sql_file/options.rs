@@ -150,6 +150,19 @@ impl<'a> Options<'a> {
         found
     }
 
+    /// Returns all options that were not looked up yet, except for those with one of these prefixes.
+    pub fn remaining_except(&mut self, prefixes: &[&str]) -> Vec<(&'a str, &'a Property)> {
+        let mut found = Vec::new();
+        for option in self.given {
+            let name = option.key.text.as_str();
+            if !prefixes.iter().any(|prefix| name.starts_with(prefix)) && self.known.insert(name.to_owned()) {
+                self.passed_on.push(option.value.span.clone());
+                found.push((name, option));
+            }
+        }
+        found
+    }
+
     /// Applies the options that set keys directly.
     pub fn apply_own(&mut self) {
         for (path, option) in self.remaining(OWN_PREFIX) {

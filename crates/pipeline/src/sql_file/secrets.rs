@@ -1,5 +1,6 @@
 //! Finds the literal secrets of a script.
 
+use super::connectors::is_native;
 use super::queries::Graph;
 use super::syntax::lexer::{self, Kind, quoted_length};
 use super::syntax::parse;
@@ -95,6 +96,7 @@ pub(crate) fn to_hide(text: &str, hidden: &[Span]) -> Vec<Span> {
             && (is_secret(&it.key.text) || hidden.contains(&it.value.span) || !likely(&it.value.text).is_empty())
     });
     let mut spans = Vec::from_iter(secret.map(|option| option.value.span.clone()));
+    spans.extend(script.unused_values.iter().cloned());
 
     // No connector checks the options that an unused table would pass on to it.
     let graph = Graph::new(&script, &mut Problems::default());
@@ -103,7 +105,8 @@ pub(crate) fn to_hide(text: &str, hidden: &[Span]) -> Vec<Span> {
     for table in script.tables.iter().filter(|it| !graph.read.contains_key(&*it.name.text) && !is_named(&it.name.text))
     {
         let unchecked = table.options.iter().filter(|it| {
-            it.reference.is_none() && ["properties.", "squall."].iter().any(|prefix| it.key.text.starts_with(prefix))
+            let has_prefix = ["properties.", "squall."].iter().any(|prefix| it.key.text.starts_with(prefix));
+            it.reference.is_none() && (has_prefix || (is_native(table) && !it.key.is("connector")))
         });
         spans.extend(unchecked.map(|option| option.value.span.clone()));
     }

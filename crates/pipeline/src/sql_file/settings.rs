@@ -6,13 +6,12 @@ use squall_sql::Revision;
 
 use super::nodes;
 use super::options::Options;
-use super::syntax::ast::{Script, Word};
+use super::syntax::ast::{DIALECT, Script, Word};
 use crate::keys::Dialect;
 
 pub(super) const NAME: &str = "pipeline.name";
 const TTL: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
-const DIALECT: &str = "squall.dialect";
 const MODE: &str = "execution.runtime-mode";
 
 /// The settings that only tune Flink's runtime or its client.
@@ -80,7 +79,7 @@ pub(super) fn read(script: &Script, stem: Option<&str>, revision: Revision, opti
     let chosen = script.settings.iter().rfind(|setting| setting.key.text == "squall.sql_revision");
     Settings {
         revision: chosen.and_then(|setting| setting.value.text.parse().ok()).map_or(revision, Revision::of_number),
-        dialect: Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name())).unwrap_or_default(),
+        dialect: script.dialect().unwrap_or_default(),
         follows_clock: options.choice(&["squall.follow_clock"], &["true", "false"]).map(|choice| choice == "true"),
         ttl: options.duration(&[TTL]).filter(|ttl| !ttl.is_zero()),
         idle_timeout: options.duration(&[IDLE_TIMEOUT]),

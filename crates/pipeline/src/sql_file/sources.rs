@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use squall::DataType;
+
 use super::connectors;
 use super::connectors::shape::{self, Reading, SourceKind};
 use super::nodes;
 use super::options::Options;
 use super::settings::Settings;
-use super::syntax::ast::{ColumnKind, Dialect, Table, Watermark, Word};
+use super::syntax::ast::{ColumnKind, Syntax, Table, Watermark, Word};
 use super::text::{Sql, identifier};
 use crate::document::Node;
 use crate::keys::IMPLICIT_ARRIVAL;
@@ -120,7 +122,7 @@ pub(super) fn calls_clock(query: &str) -> bool {
 
 /// Writes the section of a source or a lookup table.
 pub(super) fn translate(table: &Table, usage: Usage, settings: Settings, options: &mut Options<'_>) -> Option<Source> {
-    let reading = connectors::source(table, usage.is_temporal, options)?;
+    let mut reading = connectors::source(table, usage.is_temporal, options)?;
     if table.physical().next().is_none() {
         options.refuse(
             &table.name.span,
@@ -134,11 +136,15 @@ pub(super) fn translate(table: &Table, usage: Usage, settings: Settings, options
 
     // Flink's keys are only promises, but RisingWave replaces rows.
     if let Some(key) = table.key.first()
-        && table.dialect == Dialect::RisingWave
+        && table.syntax == Syntax::RisingWave
         && reading.kind == SourceKind::Appending
     {
         let help = "use FORMAT UPSERT, or remove the key and use DISTINCT ON in a view";
         options.refuse(&key.span, "a source that only appends cannot replace rows by key", help);
+    }
+
+    if table.is_as_flink() {
+        declare_flink_types(table, &mut reading, options);
     }
 
     let computed_time = event_time(table, &reading, settings, options);
@@ -149,6 +155,26 @@ pub(super) fn translate(table: &Table, usage: Usage, settings: Settings, options
     }
 
     Some(Source { kind: reading.kind, columns, computed_time })
+}
+
+/// Gives the columns the widths and precisions that Flink's expressions depend on.
+fn declare_flink_types(table: &Table, reading: &mut Reading, options: &mut Options<'_>) {
+    for column in &table.columns {
+        let (ColumnKind::Physical(declared) | ColumnKind::Metadata { declared, .. }) = column.kind else { continue };
+        let Some(name) = declared.flink_name() else { continue };
+        if reading.expressions.contains_key(&column.name.text) {
+            continue;
+        }
+
+        // A decoder keeps all 64 bits. A key must stay as it is, because rounding could make two keys equal.
+        let is_real = declared.data_type == DataType::Float && declared.size == Some(32);
+        if is_real && reading.kind != SourceKind::Lookup && !table.is_in_key(column) {
+            let rounded = format!("CAST({} AS {name})", identifier(&column.field()));
+            reading.expressions.insert(column.name.text.clone(), rounded);
+        } else {
+            options.set(&format!("flink_types.{}", column.field()), &Word::new(name, &column.name.span));
+        }
+    }
 }
 
 fn projection(table: &Table, reading: &Reading, options: &mut Options<'_>) -> Option<Projection> {
@@ -204,7 +230,7 @@ fn event_time(table: &Table, reading: &Reading, settings: Settings, options: &mu
     let named = named.map(|column| Watermark { column: column.clone(), delay: ARROYO_DELAY });
     let Some(watermark) = table.watermark.clone().or(named) else {
         // Arroyo times a row by its message.
-        if table.dialect == Dialect::Arroyo && reading.has_metadata && reading.kind == SourceKind::Appending {
+        if table.syntax == Syntax::Arroyo && reading.has_metadata && reading.kind == SourceKind::Appending {
             let declared = options.section.get("timestamp_column").and_then(Node::as_text);
             let column = Word::new(declared.unwrap_or(MESSAGE_TIME), &table.name.span);
             options.set("timestamp_column", &column);
@@ -247,7 +273,7 @@ fn time_keys(table: &Table, field: &Word, delay: Duration, settings: Settings, o
 
     match settings.idle_timeout {
         Some(timeout) if !timeout.is_zero() => nodes::set(&mut keys, &["idle_after"], timeout),
-        None if table.dialect != Dialect::Flink => {}
+        None if table.syntax != Syntax::Flink => {}
         _ => nodes::set(&mut keys, &["idle_after"], NEVER),
     }
     for (key, option) in options.remaining("squall.event_time.") {

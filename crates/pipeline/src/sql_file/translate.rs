@@ -251,7 +251,7 @@ impl<'a> Translator<'a> {
         if !writing.has_metadata && writing.columns.len() > table.physical().count() {
             options.refuse(&table.name.span, "only a Kafka table has metadata", "remove the METADATA columns");
         }
-        if writing.json_key.is_some() {
+        if writing.key_encoding.is_some() {
             options.set("key", vec![KEY_COLUMN]);
         } else if !writing.key.is_empty() {
             options.set("key", writing.key.clone());

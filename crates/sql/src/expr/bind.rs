@@ -13,7 +13,7 @@ use super::node::{Bound, Node, Operand, unsupported};
 use super::repeats::{Call, Repeats};
 use super::types::Type;
 use super::{Environment, Scope, cast, json_null, literal, members, nested, reshape, scalar_subquery};
-use crate::{SqlError, functions};
+use crate::{Narrow, SqlError, functions};
 
 /// The way in which an operand was obtained.
 #[derive(Clone, Default)]
@@ -28,6 +28,8 @@ pub(super) enum Origin {
     Marked(Operand),
     /// From this float column, which [is exact](Scope::is_exact).
     Float(Operand),
+    /// In Flink's dialect, with this type.
+    Narrow(Narrow),
 }
 
 pub(super) struct Binder<'a> {
@@ -42,6 +44,8 @@ pub(super) struct Binder<'a> {
     is_zoned: bool,
     /// Whether the binder is inside the seconds of `to_timestamp`, for which floats are precise enough.
     pub is_epoch: bool,
+    /// Whether the binder is inside the arguments of Flink's [`AVG`](super::flink::AVG), whose sum does not wrap around.
+    pub is_averaging: bool,
     /// The origin of the latest result of [`bind`](Self::bind).
     pub origin: Origin,
     /// The origin of the operand that is being built. It is set after that operand's parts are bound.
@@ -58,6 +62,7 @@ impl<'a> Binder<'a> {
             calls: BTreeSet::new(),
             is_zoned: false,
             is_epoch: false,
+            is_averaging: false,
             origin: Origin::Other,
             next_origin: Origin::Other,
         }
@@ -73,6 +78,7 @@ impl<'a> Binder<'a> {
             };
             let operand = self.read(column, rows.map(|(index, _)| index), span);
             self.origin = std::mem::take(&mut self.next_origin);
+            let operand = self.aggregate_in_dialect(expr, operand)?;
             return Ok(match operand.ty {
                 Type::Timestamp if is_local(expr) => Operand { ty: Type::Local, ..operand },
                 // Averages and percentiles of intervals are floats.
@@ -96,7 +102,6 @@ impl<'a> Binder<'a> {
             operand.node = repeats.visit(call, operand.node);
         }
 
-        self.compare_call_with_flink(expr);
         if !matches!(expr, Ast::Nested(_)) {
             self.origin = std::mem::take(&mut self.next_origin);
         }
@@ -104,6 +109,10 @@ impl<'a> Binder<'a> {
     }
 
     fn compute(&mut self, expr: &Ast, span: Span) -> Bound {
+        if let Some(number) = self.literal_in_dialect(expr, span) {
+            return Ok(number);
+        }
+
         match expr {
             Ast::AtTimeZone { .. } if !self.is_zoned => self.bind_zoned(expr),
             Ast::Function(function) if !self.is_zoned && function.name.to_string().eq_ignore_ascii_case("timezone") => {
@@ -159,6 +168,10 @@ impl<'a> Binder<'a> {
                 self.next_origin = Origin::Nested(data_type);
                 column
             }
+            _ if self.env.is_flink() && data_type != DataType::Json => {
+                self.next_origin = Origin::Narrow(self.scope.narrow(index));
+                column
+            }
             _ => column,
         }
     }
@@ -174,7 +187,11 @@ impl<'a> Binder<'a> {
             (UnaryOperator::Minus, Ast::BinaryOp { op: BinaryOperator::PGExp, .. }) => {
                 Err(SqlError::new("`-a ^ b` is ambiguous", span).help("write `(-a) ^ b` or `-(a ^ b)`"))
             }
-            _ => functions::call(&op.to_string(), vec![self.bind(expr)?], span),
+            _ => {
+                let operand = [self.bind_traced(expr)?];
+                let own = self.call_in_dialect(&op.to_string(), &operand, span)?;
+                own.map_or_else(|| functions::call(&op.to_string(), untraced(operand.into()), span), Ok)
+            }
         }
     }
 
@@ -201,6 +218,11 @@ impl<'a> Binder<'a> {
             self.mark_all(&symbol, &mut operands[..1], span);
         }
         self.check_operator(op, [(left, operands[0].0.ty), (right, operands[1].0.ty)]);
+
+        let has_members = operands.iter().any(|operand| matches!(operand.1, Origin::Member));
+        if !has_members && let Some(result) = self.call_in_dialect(&symbol, &operands, span)? {
+            return Ok(result);
+        }
 
         let [left, right] = operands;
         let is_scalar = Comparison::of(op).is_some() || ["+", "-", "*", "/", "%", "||", "~"].contains(&&*symbol);
@@ -338,6 +360,9 @@ impl<'a> Binder<'a> {
         if let Some(escape) = escape {
             let pattern_span = pattern.span;
             pattern = functions::call("ESCAPE", vec![pattern, self.bind(escape)?], pattern_span)?;
+        } else if self.env.is_flink() {
+            // Flink has no default escape character.
+            pattern = functions::call("ESCAPE", vec![pattern, Operand::constant("", Type::Text, span)], span)?;
         }
         self.call(name, vec![text, pattern], span)
     }
@@ -361,10 +386,15 @@ impl<'a> Binder<'a> {
                 }
 
                 // A literal would lose digits as a float.
-                let mut traced = match literal::digits(inner).filter(|_| cast::is_decimal(data_type)) {
+                let keeps_digits = cast::is_decimal(data_type) && !self.env.is_flink();
+                let mut traced = match literal::digits(inner).filter(|_| keeps_digits) {
                     Some(digits) => (Operand::constant(digits, Type::Unknown, inner.span()), Origin::Other),
                     None => self.bind_traced(inner)?,
                 };
+
+                if let Some(result) = self.cast_in_dialect(kind, &traced, data_type)? {
+                    return Ok(result);
+                }
 
                 let to = cast::type_of(data_type).unwrap_or(Type::Json);
                 if to == Type::Text {
@@ -376,11 +406,11 @@ impl<'a> Binder<'a> {
                     self.next_origin = json_null::parsed(&traced.0);
                 }
 
-                self.compare_cast_with_flink(expr, traced.0.ty, to);
                 let is_scalar = to != Type::Json && to.item().is_none();
                 self.cast(expr, members::adapt(traced, if is_scalar { Type::Text } else { to })?, data_type, lenient)
             }
             Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
+                self.narrow_time_literal(data_type, &value.to_string());
                 self.cast(expr, self.literal(value)?, data_type, false)
             }
             _ => self.special_form(expr, span),

@@ -7,7 +7,7 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::bind::{Binder, Origin};
-use super::json_null::untraced;
+use super::json_null::{Traced, untraced};
 use super::node::{Bound, Operand, unsupported};
 use super::types::Type;
 use super::{coerce, json_null, logic, members, nested};
@@ -75,6 +75,9 @@ impl Binder<'_> {
         }
 
         let registered = self.env.functions.get(&name);
+        if registered.is_none() && self.has_entry(&name) {
+            return self.function_in_dialect(&name, &arguments(function, &name, span)?, ident, span);
+        }
         if registered.is_none() && nested::CONSTRUCTORS.contains(&&*name) {
             return self.construct(&name, &arguments(function, &name, span)?, span);
         }
@@ -115,6 +118,32 @@ impl Binder<'_> {
             (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
             (None, _) => functions::call(&name, args, span),
         }
+    }
+
+    /// Compiles a function that has an entry in the dialect's table.
+    fn function_in_dialect(&mut self, name: &str, written: &[&Ast], ident: &Ident, span: Span) -> Bound {
+        let was_averaging = std::mem::replace(&mut self.is_averaging, name == super::flink::AVG);
+        let traced = match (name, written) {
+            ("timestampdiff" | "timestampadd", [Ast::Identifier(unit), rest @ ..]) => {
+                let unit = (Operand::constant(unit.value.as_str(), Type::Text, unit.span), Origin::Other);
+                self.trace_all(rest.iter().copied()).map(|rest| [vec![unit], rest].concat())
+            }
+            _ => self.trace_all(written.iter().copied()),
+        };
+        self.is_averaging = was_averaging;
+        let traced = traced?;
+
+        if let Some(result) = self.call_in_dialect(name, &traced, span)? {
+            return Ok(result);
+        }
+        if functions::names().any(|known| known == name) {
+            return self.call_traced(name, &traced, untraced(traced.clone()), span);
+        }
+
+        let types = Vec::from_iter(traced.iter().map(|arg| arg.0.ty.to_string()));
+        let name = ident.value.to_lowercase().replace("jsonb_build_object", "json_object");
+        Err(SqlError::new(format!("`{name}({})` is not defined in Flink's dialect", types.join(", ")), span)
+            .help("add a cast to a type that Flink's function takes"))
     }
 
     /// Compiles a call that a rewrite of the query has inserted.
@@ -162,6 +191,10 @@ impl Binder<'_> {
         self.is_epoch = was_epoch;
 
         let traced = traced?;
+        if let Some(result) = self.call_in_dialect(name, &traced, span)? {
+            return Ok(result);
+        }
+
         let mut args = Vec::from_iter(traced.iter().map(|it| it.0.clone()));
         match (name, traced.as_slice()) {
             ("jsonb_set", [_, _, new, ..]) => {
@@ -179,13 +212,18 @@ impl Binder<'_> {
             _ => {}
         }
 
+        self.call_traced(name, &traced, args, span)
+    }
+
+    /// Calls a built-in function with `args`, which are the operands of `traced` in the form that it takes.
+    fn call_traced(&mut self, name: &str, traced: &[Traced], args: Vec<Operand>, span: Span) -> Bound {
         // A member of a JSON value takes the first type that the function accepts.
         self.call(name, args, span).or_else(|error| {
             let adapted = |ty| traced.iter().map(|it| members::adapt(it.clone(), ty).ok()).collect::<Option<_>>();
             [Type::Text, Type::Numeric, Type::Timestamp]
                 .into_iter()
                 .find_map(|ty| self.call(name, adapted(ty)?, span).ok())
-                .or_else(|| self.call_on_lists(name, &traced, span))
+                .or_else(|| self.call_on_lists(name, traced, span))
                 .ok_or(error)
         })
     }
@@ -197,6 +235,10 @@ impl Binder<'_> {
         if ["json_value", "json_query", "json_exists", "extract_json_string", "get_first_json_object"].contains(&name) {
             return SqlError::new(format!("`{name}` needs a query, and a constant path such as '$.a[0]'"), ident.span)
                 .help("use `->` and `->>`, or extract_json(doc, path)");
+        }
+        if functions::flink::table::find(name).is_some() && !self.env.is_flink() {
+            return SqlError::new(format!("unknown function `{name}`, or unknown form of it"), ident.span)
+                .help("Flink's dialect has it; set the dialect `flink`");
         }
         if name == "array" {
             return unsupported("ARRAY(...)", ident.span).help("write ARRAY[...], or (SELECT array_agg(...) ...)");
@@ -214,6 +256,9 @@ impl Binder<'_> {
                 .help("use aggregates in SELECT or HAVING, and not inside another aggregate");
         }
         let mut known: Vec<&str> = self.env.functions.names().collect();
+        if self.env.is_flink() {
+            known.extend(Vec::from_iter(functions::flink::table::names()));
+        }
         known.extend(functions::names().chain(VARIADIC).chain(AGGREGATES).collect::<Vec<_>>());
         SqlError::new(format!("unknown function `{name}`"), ident.span)
             .help("to list the functions, enter .functions in `squall sql`")
@@ -226,8 +271,20 @@ impl Binder<'_> {
             Ast::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
             Ast::Ceil { expr, field } if *field == PLAIN => ("ceil", vec![expr]),
             Ast::Floor { expr, field } if *field == PLAIN => ("floor", vec![expr]),
+            Ast::Ceil { expr: time, field: CeilFloorKind::DateTimeField(unit) }
+            | Ast::Floor { expr: time, field: CeilFloorKind::DateTimeField(unit) }
+                if self.env.is_flink() =>
+            {
+                let name = if matches!(expr, Ast::Ceil { .. }) { "CEIL" } else { "FLOOR" };
+                let args =
+                    [(Operand::constant(unit.to_string(), Type::Text, span), Origin::Other), self.bind_traced(time)?];
+                return self.call_in_dialect(name, &args, span)?.ok_or_else(|| refuse(expr, span));
+            }
             Ast::IsJson { expr, kind: None, unique_keys: None, negated } => {
-                return Ok(logic::negate(functions::call("IS JSON", vec![self.bind(expr)?], span)?, *negated));
+                let text = [self.bind_traced(expr)?];
+                let own = self.call_in_dialect("IS JSON", &text, span)?;
+                let test = own.map_or_else(|| functions::call("IS JSON", untraced(text.into()), span), Ok)?;
+                return Ok(logic::negate(test, *negated));
             }
             Ast::Position { expr, r#in } => ("strpos", vec![r#in, expr]),
             Ast::Substring { expr, substring_from: None, substring_for: Some(count), .. } => {
@@ -255,9 +312,13 @@ impl Binder<'_> {
             }
             Ast::Extract { field, expr, .. } => {
                 let field = Operand::constant(field.to_string().trim_matches(['\'', '"']), Type::Text, span);
-                let value = self.bind(expr)?;
-                self.check_field(&field, expr, value.ty);
-                return functions::call("date_part", vec![field, value], span);
+                let args = [(field, Origin::Other), self.bind_traced(expr)?];
+                if let Some(result) = self.call_in_dialect("EXTRACT", &args, span)? {
+                    return Ok(result);
+                }
+
+                self.check_field(&args[0].0, expr, args[1].0.ty);
+                return functions::call("date_part", untraced(args.into()), span);
             }
             Ast::Array(array) if array.named => return self.array(&array.elem, span),
             Ast::CompoundFieldAccess { root, access_chain } => return self.subscripts(root, access_chain, span),

@@ -44,7 +44,7 @@ impl Binder<'_> {
             rules.note(operand.span, expr);
         }
 
-        if operand.ty != Type::Float || !rules.is_revised() || self.is_epoch {
+        if operand.ty != Type::Float || !rules.is_revised() || self.is_epoch || self.env.is_flink() {
             return operand;
         }
         if matches!(expr, Ast::Extract { .. }) {

@@ -1,68 +1,129 @@
-//! Warns of expressions that are valid in Flink, but have another value there.
+//! Binds expressions in Flink's dialect. An operand's [`Origin`] carries its type in Flink.
 
-use sqlparser::ast::{self, CastKind, Expr as Ast, FunctionArguments, UnaryOperator};
+use sqlparser::ast::{self, CastKind, Expr as Ast};
+use sqlparser::tokenizer::Span;
+use squall_types::{DataType, Shape};
 
-use super::bind::Binder;
-use super::literal;
+use super::bind::{Binder, Origin};
+use super::json_null::Traced;
+use super::node::{Bound, Operand};
 use super::types::Type;
+use super::{literal, members, nested};
+use crate::SqlError;
+use crate::functions::flink::types::{Kind, Narrow, Typed};
+use crate::functions::flink::{self, Call, table};
+use crate::shadowing::called_name;
+
+/// The function that divides a sum by a count. The planner writes it for `avg`.
+pub(crate) const AVG: &str = "MEAN_OF";
+
+impl Origin {
+    pub fn narrow(&self) -> Narrow {
+        if let Self::Narrow(narrow) = self { *narrow } else { Narrow::None }
+    }
+}
+
+fn typed((operand, origin): &Traced) -> Typed {
+    Typed { operand: operand.clone(), narrow: origin.narrow() }
+}
 
 impl Binder<'_> {
-    pub(super) fn compare_call_with_flink(&self, expr: &Ast) {
-        self.warn_of(expr, || match expr {
-            Ast::Substring { substring_from: Some(start), .. } if is_below_one(start) => Some(
-                "starts before the text, where Flink reads 0 as 1 and counts a negative start from the end; start at 1, \
-                 or use right(s, n)",
-            ),
-            _ if is_call(expr, &["regexp_replace"], 3) => {
-                Some("replaces only the first match, where Flink replaces all; add the flag 'g'")
-            }
-            _ if is_call(expr, &["log"], 1) => Some("has base 10, where Flink uses e; write ln(x) or log10(x)"),
-            _ => None,
-        });
+    fn finish(&mut self, Typed { operand, narrow }: Typed) -> Operand {
+        self.next_origin = Origin::Narrow(narrow);
+        operand
     }
 
-    pub(super) fn compare_cast_with_flink(&self, expr: &Ast, from: Type, to: Type) {
-        // Flink has neither `::` nor the type `text`.
-        let Ast::Cast { kind: CastKind::Cast | CastKind::TryCast, expr: operand, data_type, .. } = expr else { return };
-
-        self.warn_of(expr, || match (from, to) {
-            _ if *data_type == ast::DataType::Text => None,
-            (Type::Float | Type::Numeric | Type::Decimal(_, 1..), Type::Int) if !is_whole(operand) => {
-                Some("rounds, where Flink drops the fraction; cast trunc(x) or round(x)")
-            }
-            (Type::Timestamp | Type::Local, Type::Text) => {
-                Some("can differ from Flink's text in its zone and trailing zeros; use DATE_FORMAT")
-            }
-            (Type::Bool, Type::Text) => {
-                Some("is in lower case, where Flink writes TRUE or FALSE; write upper(x::text)")
-            }
-            _ => None,
-        });
+    /// Returns `true` if the dialect has its own entry for a function.
+    pub(super) fn has_entry(&self, name: &str) -> bool {
+        self.env.is_flink() && table::find(name).is_some()
     }
 
-    fn warn_of(&self, expr: &Ast, difference: impl FnOnce() -> Option<&'static str>) {
-        if self.env.functions.compares_with_flink
-            && let Some(difference) = difference()
-        {
-            self.env.rules().warn(format!("{} {difference}", expr.to_string().replace(char::is_control, " ")));
+    /// Compiles a call as the dialect's table says. Returns `None` if the default dialect applies.
+    pub(super) fn call_in_dialect(
+        &mut self,
+        name: &str,
+        args: &[Traced],
+        span: Span,
+    ) -> Result<Option<Operand>, SqlError> {
+        let Some(entry) = table::find(name).filter(|_| self.env.is_flink()) else { return Ok(None) };
+
+        let mut call = Call { name, args: Vec::new(), span };
+        for arg in args {
+            // The members of a JSON value have no type, and Flink's functions mostly take text.
+            let operand = members::adapt(arg.clone(), Type::Text)?;
+            let operand = if name.starts_with("array") { nested::as_list((operand, arg.1.clone())) } else { operand };
+            call.args.push(Typed { operand, narrow: arg.1.narrow() });
+        }
+
+        let Some(result) = entry.compile(&call)? else { return Ok(None) };
+        if name == "str_to_map" {
+            self.next_origin = DataType::nested(Shape::Map(DataType::Text)).map_or(Origin::Other, Origin::Nested);
+            return Ok(Some(result.operand));
+        }
+        Ok(Some(self.finish(result)))
+    }
+
+    /// Compiles a number, if the expression is one and the dialect is Flink's.
+    pub(super) fn literal_in_dialect(&mut self, expr: &Ast, span: Span) -> Option<Operand> {
+        let digits = literal::digits(expr).filter(|_| self.env.is_flink() && !matches!(expr, Ast::Nested(_)))?;
+        flink::cast::literal(&digits, span).map(|number| self.finish(number))
+    }
+
+    /// Compiles `CAST` and `TRY_CAST` between Flink's types. `::` is not Flink's syntax, and keeps its meaning.
+    pub(super) fn cast_in_dialect(
+        &mut self,
+        kind: &CastKind,
+        value: &Traced,
+        to: &ast::DataType,
+    ) -> Result<Option<Operand>, SqlError> {
+        let Some(to) = Kind::named(to).filter(|_| self.env.is_flink() && *kind != CastKind::DoubleColon) else {
+            return Ok(None);
+        };
+
+        let result = flink::cast::cast(&typed(value), value.1.nested(), to, *kind == CastKind::TryCast)?;
+        // The default dialect converts the other types, such as JSON, and its result has the type that was named.
+        self.next_origin = Origin::Narrow(to.narrow());
+        Ok(result.map(|result| result.operand))
+    }
+
+    /// Gives a literal such as `TIMESTAMP '2026-01-31 12:00:00.5'` as many places as it has.
+    pub(super) fn narrow_time_literal(&mut self, name: &ast::DataType, text: &str) {
+        if self.env.is_flink() && matches!(Kind::named(name), Some(Kind::Time(Narrow::Local(_)))) {
+            let places = text
+                .split_once('.')
+                .map_or(0, |(_, digits)| digits.bytes().take(9).take_while(u8::is_ascii_digit).count());
+            self.next_origin = Origin::Narrow(Narrow::Local(places as u8));
         }
     }
-}
 
-fn is_call(expr: &Ast, names: &[&str], arguments: usize) -> bool {
-    let Ast::Function(ast::Function { name, args: FunctionArguments::List(list), .. }) = expr else { return false };
-    list.args.len() == arguments && names.contains(&name.to_string().to_ascii_lowercase().as_str())
-}
+    /// Converts the operands of which one is chosen to their common type in Flink, and records that type.
+    pub(super) fn unify_in_dialect(&mut self, operands: &mut [Traced]) -> Result<(), SqlError> {
+        if !self.env.is_flink() || !matches!(self.next_origin, Origin::Other) {
+            return Ok(());
+        }
 
-fn is_below_one(start: &Ast) -> bool {
-    matches!(start, Ast::UnaryOp { op: UnaryOperator::Minus, .. }) || literal::digits(start).is_some_and(|it| it == "0")
-}
+        let mut values = Vec::from_iter(operands.iter().map(typed));
+        self.next_origin = Origin::Narrow(flink::cast::to_common(&mut values)?);
+        for (operand, value) in operands.iter_mut().zip(values) {
+            operand.0 = value.operand;
+        }
+        Ok(())
+    }
 
-fn is_whole(number: &Ast) -> bool {
-    match number {
-        Ast::Nested(inner) => is_whole(inner),
-        Ast::Floor { .. } | Ast::Ceil { .. } => true,
-        Ast::Extract { field, .. } => !matches!(field, ast::DateTimeField::Second | ast::DateTimeField::Epoch),
-        _ => is_call(number, &["ceiling", "round", "trunc"], 1),
+    /// Gives the result of an aggregate its type in Flink. The scope has reported that of the aggregate's argument.
+    pub(super) fn aggregate_in_dialect(&mut self, expr: &Ast, result: Operand) -> Bound {
+        let Ast::Function(function) = expr else { return Ok(result) };
+        let Some(name) = called_name(function).filter(|_| self.env.is_flink()) else { return Ok(result) };
+
+        Ok(match name.value.to_lowercase().as_str() {
+            "sum" if !self.is_averaging => {
+                flink::number::sum(Typed { operand: result, narrow: self.origin.narrow() }).operand
+            }
+            "count" | "approx_count_distinct" | "row_number" | "rank" | "dense_rank" => {
+                self.origin = Origin::Other;
+                result
+            }
+            _ => result,
+        })
     }
 }

@@ -201,7 +201,10 @@ impl Binder<'_> {
     fn subscript(&mut self, (parent, origin): Traced, index: &Ast, span: Span) -> Bound {
         let index = self.bind(index)?;
         let Some(parent_type) = origin.nested() else {
-            self.next_origin = json_null::extracted("[]", &parent, &index);
+            self.next_origin = match origin {
+                Origin::Narrow(_) => origin,
+                _ => json_null::extracted("[]", &parent, &index),
+            };
             return functions::call("[]", vec![parent, index], span);
         };
 

@@ -6,7 +6,7 @@ pub(crate) mod cast;
 pub(crate) mod coerce;
 mod corrections;
 mod differences;
-mod flink;
+pub(crate) mod flink;
 mod json_null;
 mod literal;
 pub(crate) mod logic;
@@ -27,13 +27,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sqlparser::ast::{self, Ident};
-use squall_types::{DataType, Value};
+use squall_types::{Column, DataType, Value};
 
 use self::bind::Binder;
 use self::node::Node;
 use self::types::Type;
+use crate::functions::flink::types::Kind;
 use crate::revision::Rules;
-use crate::{Dialect, EvalError, Functions, Notes, Revision, SqlError};
+use crate::{Dialect, EvalError, Functions, Narrow, Notes, Revision, SqlError};
 
 /// Resolves the names in an expression to positions in the input row.
 pub trait Scope {
@@ -61,6 +62,12 @@ pub trait Scope {
     fn is_local(&self, _column: usize) -> bool {
         false
     }
+
+    /// Returns the part of a column's type that only Flink's dialect knows. For an aggregate, it is that of its argument.
+    #[doc(hidden)]
+    fn narrow(&self, _column: usize) -> Narrow {
+        Narrow::None
+    }
 }
 
 /// The parameters and user-defined functions that expressions can use.
@@ -75,12 +82,46 @@ pub struct Environment {
 impl Environment {
     /// Chooses the rules for later queries and expressions. The default is the first revision, which existing state needs.
     pub fn set_revision(&mut self, revision: Revision) {
-        self.functions.rules.revision = revision;
+        self.functions.rules.set_revision(revision);
     }
 
     /// Chooses the system whose results later queries and expressions give.
     pub fn set_dialect(&mut self, dialect: Dialect) {
         self.functions.dialect = dialect;
+        if dialect == Dialect::Flink {
+            self.functions.rules.fix();
+        }
+    }
+
+    /// Gives a column of a stream or a table a type of Flink, such as `INT`, `TIMESTAMP(3)` or `ARRAY<FLOAT>`. Only
+    /// Flink's dialect uses it. There, an int defaults to `BIGINT`, and a float to `DOUBLE`.
+    ///
+    /// # Errors
+    /// Fails if Flink has no such type, or if the column's values are of another kind.
+    pub fn declare_type(&mut self, input: &str, column: &Column, sql_type: &str) -> Result<(), SqlError> {
+        let item = sql_type.strip_prefix("ARRAY<").and_then(|item| item.strip_suffix('>'));
+        let held = if item.is_some() { column.data_type.item() } else { Some(column.data_type) };
+
+        let kind = match crate::parse_expr(&format!("CAST(x AS {})", item.unwrap_or(sql_type))) {
+            Ok(ast::Expr::Cast { data_type, .. }) => Kind::named(&data_type),
+            _ => None,
+        };
+        let Some(kind) = kind.filter(|kind| kind.ty().data_type() == held) else {
+            let error =
+                SqlError::new(format!("a column of type {} cannot be declared as {sql_type}", column.data_type), None);
+            return Err(error.help("use a type of Flink, such as INT, FLOAT, TIMESTAMP(3) or TIMESTAMP_LTZ(3)"));
+        };
+
+        Arc::make_mut(&mut self.functions.declared).insert((input.to_owned(), column.name.clone()), kind.narrow());
+        Ok(())
+    }
+
+    pub(crate) fn declared_type(&self, input: &str, column: &str) -> Option<Narrow> {
+        self.functions.declared.get(&(input.to_owned(), column.to_owned())).copied()
+    }
+
+    pub(crate) fn is_flink(&self) -> bool {
+        self.functions.dialect == Dialect::Flink
     }
 
     /// Chooses the meaning of `now()` in later queries. By default, it is each row's arrival time. With `true`, it is the

@@ -108,8 +108,9 @@ impl Binder<'_> {
 
     /// Compiles `ARRAY[...]`.
     pub(super) fn array(&mut self, items: &[Ast], span: Span) -> Bound {
-        let items = self.trace_all(items)?;
+        let mut items = self.trace_all(items)?;
         if items.iter().all(|item| item.1.nested().is_none()) {
+            self.unify_in_dialect(&mut items)?;
             return functions::array(untraced(items), span);
         }
 

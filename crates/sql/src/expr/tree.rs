@@ -16,7 +16,7 @@ use super::node::Node;
 use super::repeats::Repeats;
 use super::types::{Type, stays_float};
 use super::{Environment, Expr, Scope, json_null};
-use crate::SqlError;
+use crate::{Narrow, SqlError};
 
 /// A column that a name or a whole subexpression stands for.
 #[derive(Clone)]
@@ -26,6 +26,7 @@ struct Reference {
     data_type: DataType,
     is_local: bool,
     is_exact: bool,
+    narrow: Narrow,
 }
 
 pub(super) struct Tree {
@@ -38,6 +39,7 @@ pub(super) struct Tree {
     calls: BTreeSet<String>,
     /// The [marked form](json_null), if the result can be JSON's `null`.
     marked: Option<Node>,
+    narrow: Narrow,
 }
 
 /// Records the answers of a scope.
@@ -57,6 +59,7 @@ impl Recorder<'_> {
                 data_type,
                 is_local: self.scope.is_local(column),
                 is_exact: self.scope.is_exact(column),
+                narrow: self.scope.narrow(column),
             });
         }
     }
@@ -85,6 +88,10 @@ impl Scope for Recorder<'_> {
     fn is_local(&self, column: usize) -> bool {
         self.scope.is_local(column)
     }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        self.scope.narrow(column)
+    }
 }
 
 /// Repeats recorded answers.
@@ -106,6 +113,10 @@ impl Scope for Replay<'_> {
 
     fn is_local(&self, column: usize) -> bool {
         self.0.iter().any(|known| known.column == column && known.is_local)
+    }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        self.0.iter().find(|known| known.column == column).map_or(Narrow::None, |known| known.narrow)
     }
 }
 
@@ -157,6 +168,7 @@ fn compile_with(
     binder.repeats = repeats;
     let traced = binder.bind_traced(syntax)?;
     let nested = traced.1.nested();
+    let narrow = traced.1.narrow().stored();
     let marked = json_null::marked_form(&traced).map(|it| it.node);
 
     let mut operand = if target.is_some_and(DataType::is_decimal) { traced.0 } else { as_stored(traced).0 };
@@ -174,12 +186,24 @@ fn compile_with(
     let columns = binder.columns.into_iter().collect();
     let calls = binder.calls;
     let marked = marked.filter(|_| data_type == DataType::Json);
-    let tree =
-        Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target, calls, marked };
+    let tree = Tree {
+        syntax: syntax.clone(),
+        references: recorder.references,
+        env: env.clone(),
+        target,
+        calls,
+        marked,
+        narrow,
+    };
     Ok(Expr { node: operand.node, is_marked: false, data_type, columns, tree: Some(Arc::new(tree)) })
 }
 
 impl Expr {
+    /// Returns the part of the result's type that only Flink's dialect knows.
+    pub(crate) fn narrow(&self) -> Narrow {
+        self.tree.as_ref().map_or(Narrow::None, |tree| tree.narrow)
+    }
+
     /// Returns `true` if the expression can tell JSON's `null` from NULL.
     pub(crate) fn can_be_json_null(&self) -> bool {
         self.marked().is_some()

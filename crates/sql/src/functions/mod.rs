@@ -32,6 +32,7 @@ pub(crate) mod bytes;
 pub(crate) mod calendar;
 mod concat;
 pub(crate) mod decimal;
+pub(crate) mod flink;
 mod hashtags;
 pub(crate) mod interval;
 pub(crate) mod json;
@@ -109,12 +110,20 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 ///
 /// If several are equally good because of untyped literals, the first one that can parse them wins. So `$a / $b`
 /// divides ints if both parameters are ints, whether they were given as numbers or as text.
-pub(crate) fn call(name: &str, mut args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+pub(crate) fn call(name: &str, args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
     if let Some(result) = list::call_generic(name, &args, span) {
         return result;
     }
+    choose_overload(name, &|| builtins().filter(|builtin| builtin.name == name), args, span)
+}
+
+fn choose_overload<I: Iterator<Item = &'static Builtin>>(
+    name: &str,
+    overloads: &dyn Fn() -> I,
+    mut args: Vec<Operand>,
+    span: Span,
+) -> Result<Operand, SqlError> {
     adopt_literals(&mut args);
-    let overloads = || builtins().filter(|builtin| builtin.name == name);
     let best = overloads().filter_map(|builtin| cost(builtin, &args)).min();
     let mut first_error = None;
     for builtin in overloads().filter(|builtin| best.is_some() && cost(builtin, &args) == best) {

@@ -145,7 +145,7 @@ pub(super) fn build(pattern: &str, ignore_case: bool) -> Eval<Regex> {
 }
 
 /// Finds all matches. Unlike `Regex::find_iter`, and like PostgreSQL, it allows an empty match right after another.
-fn matches<'a>(regex: &Regex, text: &'a str) -> impl Iterator<Item = Match<'a>> {
+pub(super) fn matches<'a>(regex: &Regex, text: &'a str) -> impl Iterator<Item = Match<'a>> {
     std::iter::successors(regex.find(text), move |last| {
         let skip = if last.is_empty() { text[last.end()..].chars().next()?.len_utf8() } else { 0 };
         regex.find_at(text, last.end() + skip)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
+use super::flink::types::Narrow;
 use super::param::{Exact, IntoValue as _, Param as _};
 use crate::expr::node::{Eval, Node, Operand};
 use crate::expr::types::Type;
@@ -30,6 +31,8 @@ pub struct Functions {
     pub(crate) dialect: Dialect,
     /// Whether `now()` is the current time. This belongs to the environment too.
     pub(crate) follows_clock: bool,
+    /// Flink's types of the columns of sources and tables, by the names of both. This belongs to the environment too.
+    pub(crate) declared: Arc<BTreeMap<(String, String), Narrow>>,
 }
 
 pub(crate) struct Function {

@@ -53,7 +53,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
 /// The largest set of characters for `trim` and `translate`, which search it for each character of the text.
 const MAX_SET_BYTES: usize = 1024;
 
-fn length(text: &str) -> i64 {
+pub(super) fn length(text: &str) -> i64 {
     text.chars().count() as i64
 }
 
@@ -62,11 +62,11 @@ fn offset(text: &str, count: i64) -> usize {
     text.char_indices().nth(count.max(0) as usize).map_or(text.len(), |(at, _)| at)
 }
 
-fn take(text: &str, count: i64) -> &str {
+pub(super) fn take(text: &str, count: i64) -> &str {
     &text[..offset(text, count)]
 }
 
-fn skip(text: &str, count: i64) -> &str {
+pub(super) fn skip(text: &str, count: i64) -> &str {
     &text[offset(text, count)..]
 }
 

@@ -127,7 +127,7 @@ impl Step {
     }
 }
 
-fn extract(unit: Unit, at: Timestamp) -> Eval<f64> {
+pub(super) fn extract(unit: Unit, at: Timestamp) -> Eval<f64> {
     let micros = at.micros();
     let whole: i16 = match unit {
         Unit::Epoch => return Ok(micros as f64 / 1e6),

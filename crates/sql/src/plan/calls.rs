@@ -5,6 +5,7 @@ use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
 use super::clauses::{self, positional, unsupported};
+use super::flink;
 use super::physical::{Item, SortOrder};
 use super::planner::error;
 use crate::aggregate::{Aggregate, Collect, Function, Order};
@@ -93,12 +94,12 @@ impl Binder<'_> {
             ("approx_quantile", _) => expected("(value, fraction)"),
             ("percentile_cont" | "percentile_disc", [rank]) if self.order_by.len() == 1 => {
                 let (rank, key) = (self.fraction(rank)?, self.order_by[0].clone());
-                self.percentile(&key.expr, rank, sort_order(&key)?.descending)
+                self.percentile(&key.expr, rank, sort_order(&key, self.env)?.descending)
             }
             ("percentile_cont" | "percentile_disc", _) => expected("(fraction) WITHIN GROUP (ORDER BY value)"),
             ("mode", []) if self.order_by.len() == 1 => {
                 let key = self.order_by[0].clone();
-                self.percentile(&key.expr, 0.0, sort_order(&key)?.descending)
+                self.percentile(&key.expr, 0.0, sort_order(&key, self.env)?.descending)
             }
             ("mode", [value]) if self.order_by.is_empty() => self.percentile(value, 0.0, false),
             ("mode", _) => expected("() WITHIN GROUP (ORDER BY value)"),
@@ -121,7 +122,7 @@ impl Binder<'_> {
             ("first_value" | "last_value", [value]) => {
                 let (value, data_type) = self.value(value)?;
                 let (mut order, mut items) = self.with_keys(vec![value])?;
-                if let Some(time) = time.filter(|_| items.len() == 1) {
+                if let Some(time) = time.filter(|_| items.len() == 1 && !self.env.is_flink()) {
                     order = order.then(false, false).unwrap_or_default();
                     items.push(Item::Column(time));
                 }
@@ -220,6 +221,12 @@ impl Binder<'_> {
     /// Binds a function of one value whose order does not matter.
     fn simple(&mut self, expr: &ast::Expr, quantile: f64) -> Result<Resolved, SqlError> {
         let (item, found) = self.value(expr)?;
+        let is_spread = self.name.starts_with("stddev") || self.name.starts_with("var");
+        if is_spread && found != DataType::Float && self.env.is_flink() {
+            let help = "Flink rounds each of its steps to the argument's type; cast the argument to DOUBLE";
+            return Err(crate::functions::flink::refuse(self.name, self.span).help(help));
+        }
+
         let held = if found == DataType::Interval { DataType::Int } else { found };
         let (mut function, data_type) =
             Function::resolve(self.name, held, quantile).ok_or_else(|| self.refuse(found))?;
@@ -264,7 +271,7 @@ impl Binder<'_> {
             if self.distinct && (item.columns() != items[0].columns() || item.describe(&[]) != items[0].describe(&[])) {
                 return Err(error("with DISTINCT, an aggregate can be ordered only by its argument", key.expr.span()));
             }
-            let SortOrder { descending, nulls_first } = sort_order(&key)?;
+            let SortOrder { descending, nulls_first } = sort_order(&key, self.env)?;
             let longer = order.then(descending, nulls_first);
             order = longer.ok_or_else(|| error("an aggregate can be ordered by at most 8 keys", self.span))?;
             items.push(item);
@@ -289,7 +296,7 @@ impl Binder<'_> {
     }
 }
 
-pub(super) fn sort_order(key: &ast::OrderByExpr) -> Result<SortOrder, SqlError> {
+pub(super) fn sort_order(key: &ast::OrderByExpr, env: &Environment) -> Result<SortOrder, SqlError> {
     let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = key;
     let descending = match sort {
         _ if with_fill.is_some() => return Err(unsupported("WITH FILL", expr.span())),
@@ -297,5 +304,8 @@ pub(super) fn sort_order(key: &ast::OrderByExpr) -> Result<SortOrder, SqlError> 
         Some(ast::OrderBySort::Desc) => true,
         Some(ast::OrderBySort::Asc) | None => false,
     };
-    Ok(SortOrder { descending, nulls_first: nulls_first.unwrap_or(descending) })
+    if nulls_first.is_none() {
+        flink::warn_of(&format_args!("ORDER BY {key}"), flink::ORDER, env);
+    }
+    Ok(SortOrder { descending, nulls_first: nulls_first.unwrap_or(descending != env.is_flink()) })
 }

@@ -7,7 +7,7 @@ use super::group::Groups;
 use super::nodes::Plan;
 use super::relation::{Relation, is_over};
 use crate::expr::scalar_subquery::is_row_count;
-use crate::{Scope, SqlError};
+use crate::{Narrow, Scope, SqlError};
 
 /// The position of the first derived value. The real positions are known only after all aggregates have been bound.
 pub(super) const DERIVED: usize = 1 << 20;
@@ -27,6 +27,7 @@ pub(super) struct Derived {
     is_local: bool,
     /// See [`Scope::is_exact`].
     pub is_exact: bool,
+    pub narrow: Narrow,
     /// The column that holds the value, once it has been added to the plan.
     pub column: usize,
 }
@@ -78,7 +79,14 @@ impl<'a> Context<'a> {
 
     /// Makes an expression stand for a derived value, and returns its position in `derived`.
     pub fn derive(&mut self, expr: &ast::Expr, data_type: DataType, is_local: bool) -> usize {
-        self.derived.push(Derived { text: self.text(expr), data_type, is_local, is_exact: false, column: 0 });
+        self.derived.push(Derived {
+            text: self.text(expr),
+            data_type,
+            is_local,
+            is_exact: false,
+            narrow: Narrow::None,
+            column: 0,
+        });
         self.derived.len() - 1
     }
 
@@ -109,6 +117,14 @@ impl Scope for Context<'_> {
             (Some(derived), _) => self.derived[derived].is_exact,
             (None, Base::Rows(relation)) => relation.is_exact(column),
             (None, Base::Groups(groups)) => groups.is_exact(column),
+        }
+    }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        match (column.checked_sub(DERIVED), &self.base) {
+            (Some(derived), _) => self.derived[derived].narrow,
+            (None, Base::Rows(relation)) => relation.narrow(column),
+            (None, Base::Groups(groups)) => groups.narrow(column),
         }
     }
 

@@ -6,10 +6,11 @@ use sqlparser::ast::{self, CeilFloorKind, DateTimeField, Ident, SelectItem, Span
 use sqlparser::tokenizer::Span;
 
 use super::clauses::{self, function_name, idents, positional};
-use crate::Functions;
+use crate::functions::flink::table;
 use crate::functions::json::Path;
 use crate::functions::param::Compile;
 use crate::parse::parse_template;
+use crate::{Dialect, Functions};
 
 /// Each function's name, its number of arguments, and its definition over the arguments `c0`, `c1` and so on.
 ///
@@ -161,7 +162,7 @@ fn path(expr: &ast::Expr) -> Option<ast::Expr> {
 }
 
 /// Returns the type in `JSON_VALUE(doc, path RETURNING type)`.
-fn returned_type(function: &ast::Function) -> Option<&ast::DataType> {
+pub(super) fn returned_type(function: &ast::Function) -> Option<&ast::DataType> {
     let ast::FunctionArguments::List(list) = &function.args else { return None };
     let [ast::FunctionArgumentClause::JsonReturningClause(clause)] = list.clauses.as_slice() else { return None };
     (function_name(function)? == "json_value").then_some(&clause.data_type)
@@ -170,7 +171,12 @@ fn returned_type(function: &ast::Function) -> Option<&ast::DataType> {
 impl Rewriter<'_> {
     /// Returns the name of a called function, unless it is user-defined.
     fn name(&self, function: &ast::Function) -> Option<String> {
-        function_name(function).filter(|name| self.0.get(name).is_none())
+        function_name(function).filter(|name| self.0.get(name).is_none() && !self.is_in_dialect(name))
+    }
+
+    /// Returns `true` if the dialect has its own implementation, which the binder must see.
+    fn is_in_dialect(&self, name: &str) -> bool {
+        self.0.dialect == Dialect::Flink && table::find(name).is_some()
     }
 
     /// Returns the equivalent of an expression, if it is a scalar form of another system.
@@ -205,13 +211,13 @@ impl Rewriter<'_> {
                 instantiate(definition(&name, arguments.len())?, &arguments, expr.span())
             }
             ast::Expr::Ceil { expr: time, field: CeilFloorKind::DateTimeField(unit) }
-                if *unit != DateTimeField::NoDateTime =>
+                if *unit != DateTimeField::NoDateTime && !self.is_in_dialect("CEIL") =>
             {
                 let definition = format!("date_trunc('{unit}', c0 - INTERVAL '1 microsecond') + INTERVAL '1 {unit}'");
                 instantiate(&definition, &[&**time], expr.span())
             }
             ast::Expr::Floor { expr: time, field: CeilFloorKind::DateTimeField(unit) }
-                if *unit != DateTimeField::NoDateTime =>
+                if *unit != DateTimeField::NoDateTime && !self.is_in_dialect("FLOOR") =>
             {
                 instantiate(&format!("date_trunc('{unit}', c0)"), &[&**time], expr.span())
             }

@@ -13,6 +13,7 @@ use super::planner::{Branch, Order, Outer, Planner, error};
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::windowing::Windowing;
 use super::{clock, walk};
+use crate::Narrow;
 use crate::syntax::AS_OF;
 
 /// The rows of a `FROM` clause. The relation has one field for each column of the plan.
@@ -65,6 +66,7 @@ impl Rows {
         for (field, output) in rows.relation.fields.iter_mut().zip(&branch.outputs) {
             field.sums = output.sums;
             field.is_exact = output.is_exact;
+            field.narrow = output.narrow;
         }
         rows.relation.fields[branch.outputs.len()..]
             .iter_mut()
@@ -314,7 +316,11 @@ impl Planner<'_> {
         }
         if let Some((table, columns)) = name.find_in(&catalog.tables).filter(|_| place == Place::Joined) {
             self.tables.insert(table.clone());
-            return Some(Rows::new(Kind::Table(table.clone(), columns.clone()).plan(), table));
+            let mut rows = Rows::new(Kind::Table(table.clone(), columns.clone()).plan(), table);
+            for field in &mut rows.relation.fields {
+                field.narrow = catalog.env.declared_type(table, &field.column.name).unwrap_or_default();
+            }
+            return Some(rows);
         }
         let Some((stream, schema)) = name.find_in(&catalog.streams) else {
             return self.unknown_stream(&name.text, name.span);
@@ -325,6 +331,12 @@ impl Planner<'_> {
             field.origin = Some((stream.clone(), index));
             field.sums = schema.sums.get(index).copied().unwrap_or(0);
             field.is_exact = schema.exact.contains(&index);
+            let own = if schema.arrival_time == Some(index) {
+                Some(Narrow::Instant(3))
+            } else {
+                schema.narrow.get(index).copied()
+            };
+            field.narrow = catalog.env.declared_type(stream, &field.column.name).or(own).unwrap_or_default();
             if schema.arrival_time == Some(index) && field.column.name.starts_with("squall.") {
                 field.visibility = Visibility::Implicit;
             }

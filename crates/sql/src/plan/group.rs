@@ -13,9 +13,9 @@ use super::nodes::{GroupBy, Grouping, Kind, Operand, Plan, WINDOW_COLUMNS};
 use super::physical::{Aggregate, Item};
 use super::planner::{Planner, error};
 use super::relation::{Relation, as_aggregate, as_name, is_over, refuse_over, span_of};
-use super::windowing::Windowing;
+use super::windowing::{WINDOW_BOUND, Windowing};
 use super::{calls, rules, walk};
-use crate::{Environment, Scope, SqlError};
+use crate::{Environment, Narrow, Scope, SqlError};
 
 /// The position of the first call of `grouping`. The real positions follow those of the aggregates.
 const FLAGS: usize = 1 << 19;
@@ -174,6 +174,14 @@ impl Scope for Groups<'_> {
     fn is_exact(&self, column: usize) -> bool {
         let operand = self.operand(column).filter(|it| it.data_type == DataType::Float);
         operand.and_then(|it| it.item.as_column()).is_some_and(|column| self.input.is_exact(column))
+    }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        match self.operand(column) {
+            Some(operand) => operand.item.narrow(&|column| self.input.narrow(column)),
+            None if column < self.first_aggregate() => WINDOW_BOUND,
+            None => Narrow::None,
+        }
     }
 
     fn is_local(&self, column: usize) -> bool {

@@ -53,7 +53,7 @@ fn merge(rows: &mut Rows, using: &Using, kind: JoinKind, is_swapped: bool) -> Re
     let (plan, fields) = (&rows.plan, &mut rows.relation.fields);
     let (mut items, mut merged) = (Vec::new(), Vec::new());
     for &(left, right) in using {
-        let mut field = Field::new("", fields[left].column.clone());
+        let mut field = Field { narrow: fields[left].narrow, ..Field::new("", fields[left].column.clone()) };
         let item = if kind == JoinKind::Full || plan.columns[left].data_type != plan.columns[right].data_type {
             let cast = if plan.times[left].local && plan.times[right].local { "::timestamp" } else { "" };
             let either = template(&format!("coalesce(c0, c1){cast}"), &[plan.typed(left), plan.typed(right)])?;

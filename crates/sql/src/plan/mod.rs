@@ -17,6 +17,7 @@ mod domain;
 mod entries;
 mod expand;
 mod explain;
+mod flink;
 mod frames;
 mod from;
 mod group;
@@ -92,6 +93,8 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
     crate::shadowing::qualify(&mut query, &catalog.env.functions);
     differences::warn(&query, &catalog.env);
+    flink::warn(&query, &catalog.env);
+    flink::rewrite(&mut query, &catalog.env).map_err(|error| vec![error])?;
     dialects::rewrite(&mut query, &catalog.env.functions);
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
 
@@ -106,7 +109,7 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     };
 
     let rules = catalog.env.rules();
-    if rules.is_final() { pass(rules.clone()) } else { rules.choose(pass, Query::align_floats) }
+    if rules.is_final() { pass(rules.for_query()) } else { rules.choose(pass, Query::align_floats) }
 }
 
 /// A planned query.

@@ -240,7 +240,9 @@ impl Planner<'_> {
             let (function, data_type) = self.check(function(call, &name, frame, context, env))?;
             let is_local = function.argument().is_some_and(|item| item.is_local(&|column| context.is_local(column)));
             let is_exact = function.argument().and_then(Item::as_column).is_some_and(|it| context.is_exact(it));
+            let narrow = function.argument().map(|item| item.narrow(&|it| context.narrow(it))).unwrap_or_default();
             let derived = context.derive(&syntax, data_type, is_local);
+            context.derived[derived].narrow = narrow;
             context.derived[derived].is_exact = is_exact && data_type == DataType::Float;
 
             found.push(Call {
@@ -291,7 +293,8 @@ impl Planner<'_> {
             }
             let is_exact = |it: DataType| it.is_decimal() || it.base() == DataType::Int;
             call.unit.has_exact_key = order.first().map(Expr::data_type).is_some_and(is_exact);
-            let directions: Vec<_> = self.check(order_by.iter().map(sort_order).collect::<Result<_, _>>())?;
+            let directions: Vec<_> =
+                self.check(order_by.iter().map(|key| sort_order(key, &self.catalog.env)).collect::<Result<_, _>>())?;
             text += &format!("{directions:?}");
             let key = |key: Expr| as_key(key.clone().or_column().into(), key.data_type());
             let partition = keys.into_iter().map(key).collect();

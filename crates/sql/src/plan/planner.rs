@@ -12,7 +12,7 @@ use super::predicate::Predicate;
 use super::relation::Relation;
 use super::transform::{Item, user_functions};
 use super::{Catalog, Query, StreamSchema, explain, json_null, rules};
-use crate::SqlError;
+use crate::{Narrow, SqlError};
 
 /// The most physical nodes in a query. Each one is a bolt.
 const MAX_NODES: usize = 100;
@@ -56,6 +56,7 @@ pub(super) struct Output {
     pub sums: u8,
     /// See [`Scope::is_exact`](crate::Scope::is_exact).
     pub is_exact: bool,
+    pub narrow: Narrow,
     pub span: Span,
 }
 
@@ -232,6 +233,7 @@ impl<'a> Planner<'a> {
         Some(Query {
             output: StreamSchema {
                 exact: (0..branch.outputs.len()).filter(|column| branch.outputs[*column].is_exact).collect(),
+                narrow: branch.outputs.iter().map(|output| output.narrow).collect(),
                 sums: branch.outputs.iter().map(|output| output.sums).collect(),
                 ..output_schema(&tree, names, &plan.nodes, lineage)?
             },

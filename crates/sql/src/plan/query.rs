@@ -12,8 +12,8 @@ use super::planner::{Branch, Order, Outer, Output, Planner, error};
 use super::predicate::template;
 use super::relation::{defined_name, is_loose_match, refers_to};
 use super::{calls, rules};
-use crate::SqlError;
 use crate::expr::types::common_type;
+use crate::{Environment, SqlError};
 
 /// Returns the position of the result that an `ORDER BY` or `DISTINCT ON` key names, if it names one.
 pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option<usize>, SqlError> {
@@ -32,10 +32,14 @@ pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option
 }
 
 /// Resolves the keys of an `ORDER BY` that can only name results.
-fn result_order(keys: &[ast::OrderByExpr], columns: &[Column]) -> Result<Vec<(Item, SortOrder)>, SqlError> {
+fn result_order(
+    keys: &[ast::OrderByExpr],
+    columns: &[Column],
+    env: &Environment,
+) -> Result<Vec<(Item, SortOrder)>, SqlError> {
     let key = |key: &ast::OrderByExpr| {
         let missing = || error("ORDER BY after a set operation must name a result column", key.expr.span());
-        Ok((Item::Column(named_result(&key.expr, columns)?.ok_or_else(missing)?), sort_order(key)?))
+        Ok((Item::Column(named_result(&key.expr, columns)?.ok_or_else(missing)?), sort_order(key, env)?))
     };
     keys.iter().map(key).collect()
 }
@@ -96,7 +100,7 @@ impl Planner<'_> {
 
     fn limit_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
         let Some(limit) = tail.limit else { return Some(branch) };
-        let order = self.check(result_order(tail.order, &branch.plan.columns))?;
+        let order = self.check(result_order(tail.order, &branch.plan.columns, &self.catalog.env))?;
         let keys = Vec::from_iter(order.iter().filter_map(|(item, order)| Some((item.as_column()?, *order))));
 
         let key = |&(column, order): &(usize, _)| {
@@ -109,7 +113,8 @@ impl Planner<'_> {
     /// Applies an `ORDER BY` without `LIMIT` to the results of anything but a `SELECT`.
     fn sort_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
         let Some(span) = tail.sort else { return Some(branch) };
-        let plan = self.sorted(&branch.plan, result_order(tail.order, &branch.plan.columns).ok(), span)?;
+        let plan =
+            self.sorted(&branch.plan, result_order(tail.order, &branch.plan.columns, &self.catalog.env).ok(), span)?;
         Some(Branch { plan, ..branch })
     }
 
@@ -204,6 +209,11 @@ pub(super) fn widen(
     context: &str,
 ) -> Result<(), SqlError> {
     output.sums = output.sums.max(source.sums);
+    output.narrow = match (output.untyped, source.untyped) {
+        (_, true) => output.narrow,
+        (true, _) => source.narrow,
+        _ => output.narrow.common(source.narrow),
+    };
     let is_inexact = |data_type, it: &Output| data_type == DataType::Float && !it.is_exact;
     output.is_exact =
         (output.is_exact || source.is_exact) && !is_inexact(column.data_type, output) && !is_inexact(found, source);

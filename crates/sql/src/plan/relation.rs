@@ -12,7 +12,7 @@ use super::nodes::{Time, WINDOW_COLUMNS, stored_type};
 use super::planner::error;
 use crate::expr::members;
 use crate::shadowing::called_name;
-use crate::{Scope, SqlError, aggregate};
+use crate::{Narrow, Scope, SqlError, aggregate};
 
 /// The hidden column that `proctime()` and `now()` read.
 const ARRIVAL: &str = "squall.proctime";
@@ -41,12 +41,22 @@ pub(super) struct Field {
     pub sums: u8,
     /// See [`Scope::is_exact`].
     pub is_exact: bool,
+    pub narrow: Narrow,
 }
 
 impl Field {
     pub fn new(qualifier: &str, column: Column) -> Self {
         let (time, visibility) = (Time::default(), Visibility::Listed);
-        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None, sums: 0, is_exact: false }
+        Self {
+            qualifier: qualifier.to_owned(),
+            column,
+            time,
+            visibility,
+            origin: None,
+            sums: 0,
+            is_exact: false,
+            narrow: Narrow::None,
+        }
     }
 }
 
@@ -387,6 +397,10 @@ impl Scope for Relation {
 
     fn is_exact(&self, column: usize) -> bool {
         self.fields.get(column).is_some_and(|field| field.is_exact)
+    }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        self.fields.get(column).map_or(Narrow::None, |field| field.narrow)
     }
 
     fn is_local(&self, column: usize) -> bool {

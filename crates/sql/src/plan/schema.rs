@@ -6,7 +6,7 @@ use squall_types::Column;
 
 use super::changelog::Changelog;
 use super::legacy::layout_version;
-use crate::Environment;
+use crate::{Environment, Narrow};
 
 /// The stream on which a table with an event time emits its history. It only appends.
 pub const VERSIONS: &str = "versions";
@@ -46,6 +46,8 @@ pub struct StreamSchema {
     pub(super) exact: Vec<usize>,
     /// For each result of a query, its number of nested counts and sums.
     pub(super) sums: Vec<u8>,
+    /// For each result of a query in Flink's dialect, its type there.
+    pub(super) narrow: Vec<Narrow>,
     /// For window results: the columns that identify the window, each with the microseconds from it to `window_time`.
     pub(super) window: Vec<(usize, i64)>,
 }

@@ -230,7 +230,8 @@ impl Planner<'_> {
             }
         }
 
-        let directions: Vec<_> = self.check(order.iter().map(sort_order).collect::<Result<_, _>>())?;
+        let directions: Vec<_> =
+            self.check(order.iter().map(|key| sort_order(key, &self.catalog.env)).collect::<Result<_, _>>())?;
         let order = positions.split_off(on.len()).into_iter().zip(directions).collect();
         Some(Ordering { distinct_on: positions, order })
     }
@@ -251,7 +252,8 @@ impl Planner<'_> {
                 });
                 let relation = context.relation();
                 let field = &relation.fields[index];
-                let output = Output { untyped: false, sums: field.sums, is_exact: field.is_exact, span };
+                let output =
+                    Output { untyped: false, sums: field.sums, is_exact: field.is_exact, narrow: field.narrow, span };
                 return Some(Selected { item, column: field.column.clone(), text: relation.describe(index), output });
             }
         };
@@ -264,6 +266,7 @@ impl Planner<'_> {
             untyped: matches!(unparenthesized(expr), ast::Expr::Value(value) if value.value == ast::Value::Null),
             sums: shares::sums(expr, context.relation()),
             is_exact: bound.as_column().is_some_and(|column| context.is_exact(column)),
+            narrow: bound.narrow(),
             span: alias.map_or_else(|| expr.span(), |alias| alias.span),
         };
         Some(Selected { item: bound.into(), column, text: context.relation().canonical(expr), output })

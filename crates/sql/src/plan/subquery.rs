@@ -14,7 +14,7 @@ use super::predicate::{Predicate, template};
 use super::relation::{Relation, as_name};
 use super::{calls, clock, domain, rules, walk};
 use crate::expr::scalar_subquery::row_count;
-use crate::{Expr, Scope, SqlError};
+use crate::{Expr, Narrow, Scope, SqlError};
 
 /// A bound subquery in an expression.
 pub(super) struct Subquery {
@@ -56,6 +56,13 @@ impl Scope for Correlated<'_> {
         match column.checked_sub(self.outer.fields.len()) {
             Some(column) => self.inner.is_exact(column),
             None => self.outer.is_exact(column),
+        }
+    }
+
+    fn narrow(&self, column: usize) -> Narrow {
+        match column.checked_sub(self.outer.fields.len()) {
+            Some(column) => self.inner.narrow(column),
+            None => self.outer.narrow(column),
         }
     }
 
@@ -276,6 +283,9 @@ impl Planner<'_> {
 
                 let derived = context.derive(&syntax, data_type, is_local);
                 context.derived[derived].is_exact = is_value && subquery.branch.outputs[0].is_exact;
+                if is_value {
+                    context.derived[derived].narrow = subquery.branch.outputs[0].narrow;
+                }
                 found.push((derived, subquery));
             }
         }

@@ -6,10 +6,10 @@ use squall_types::{DataType, Timestamp, Value};
 
 use super::spans::Spans;
 use super::window::{FixedWindow, Window};
-use crate::Expr;
 use crate::expr::coerce::convert;
 use crate::expr::repeats::Repeats;
 use crate::functions::json_edit;
+use crate::{Expr, Narrow};
 
 /// A stateless function from one row to any number of rows.
 #[derive(Clone)]
@@ -236,6 +236,17 @@ impl Item {
             Self::Filtered(_, item) => item.is_local(column_is_local),
             Self::Packed(items, _) => items.first().is_some_and(|item| item.is_local(column_is_local)),
             _ => false,
+        }
+    }
+
+    /// Returns Flink's type of the item, or of the value that an aggregate takes from it. `of_column` gives a column's.
+    pub(super) fn narrow(&self, of_column: &dyn Fn(usize) -> Narrow) -> Narrow {
+        match self {
+            Self::Column(column) => of_column(*column),
+            Self::Expr(expr) => expr.narrow(),
+            Self::Filtered(_, item) | Self::Number(_, item) => item.narrow(of_column),
+            Self::Packed(items, _) => items.first().map(|item| item.narrow(of_column)).unwrap_or_default(),
+            _ => Narrow::None,
         }
     }
 

@@ -62,7 +62,8 @@ impl Planner<'_> {
             return self.unnest_entries(rows, list, (&qualifier, &columns), outer, span);
         }
         let (bound, element) = self.list(rows, list)?;
-        let element = Field::new(&qualifier, Column::new(columns.first().unwrap_or(&qualifier).as_str(), element));
+        let element = Column::new(columns.first().unwrap_or(&qualifier).as_str(), element);
+        let element = Field { narrow: bound.narrow(), ..Field::new(&qualifier, element) };
         if outer || *with_ordinality {
             let column = Column::new(columns.get(1).map_or("ordinality", String::as_str), DataType::Int);
             let visibility = if *with_ordinality { Visibility::Listed } else { Visibility::Shadowed };

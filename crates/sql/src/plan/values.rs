@@ -11,7 +11,7 @@ use super::predicate::template;
 use super::query::widen;
 use super::relation::Relation;
 use super::transform::Item;
-use crate::{Environment, Expr, SqlError};
+use crate::{Environment, Expr, Narrow, SqlError};
 
 /// A bound entry of a row.
 struct Cell<'q> {
@@ -56,7 +56,7 @@ impl Planner<'_> {
         }
 
         let mut columns = Vec::from_iter((1..=width).map(|at| Column::new(format!("column{at}"), DataType::Text)));
-        let mut outputs = vec![Output { untyped: true, sums: 0, is_exact: false, span }; width];
+        let mut outputs = vec![Output { untyped: true, sums: 0, is_exact: false, narrow: Narrow::None, span }; width];
         let mut rows = vec![Vec::new(); values.rows.len()];
         let mut local = Vec::new();
 
@@ -64,6 +64,8 @@ impl Planner<'_> {
             let bind = |syntax| Cell::new(syntax, crate::bind(syntax, &mut Relation::default(), env)?);
             let cells: Vec<_> = self.check(values.rows.iter().map(|row| bind(&row.content[index])).collect())?;
             self.check(choose_type(&cells, column, output))?;
+            let narrows = cells.iter().filter(|cell| !cell.value.is_null()).map(|cell| cell.bound.narrow());
+            output.narrow = narrows.reduce(Narrow::common).unwrap_or_default();
 
             let mut typed = cells.iter().filter(|cell| !cell.is_quoted() && !cell.value.is_null()).peekable();
             let is_local = typed.peek().is_some() && typed.all(|cell| cell.bound.is_local());

@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType};
 
 use super::clauses::{self, function_name, idents, positional, unparenthesized};
+use super::flink;
 use super::from::Rows;
 use super::names::{Name, argument, signature};
 use super::nodes::{self, Kind, Node, Plan, WINDOW_COLUMNS};
@@ -15,9 +16,11 @@ use super::relation::{Field, Relation, Visibility, as_name};
 use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
 use crate::expr::signed_interval;
 use crate::syntax::PARTITION;
-use crate::{Dialect, Environment, Scope, SqlError};
+use crate::{Dialect, Environment, Narrow, Scope, SqlError};
 
 const DAY: i64 = 86_400_000_000;
+/// Flink's type of a window's start and end.
+pub(super) const WINDOW_BOUND: Narrow = Narrow::Local(3);
 /// The names of the arguments after the stream, in their order.
 const ARGUMENTS: [&str; 6] = ["timecol", "slide", "step", "size", "gap", "offset"];
 
@@ -94,7 +97,11 @@ fn shape(
         return Err(error(message, span).help("use a longer slide that divides the size"));
     }
     Ok(match function {
-        "session" => Shape::Aligned(Window::Session { gap: size }),
+        "session" => {
+            flink::warn_of(&"SESSION", flink::SESSION, env);
+            // See `WindowAggregate::overlap`.
+            Shape::Aligned(Window::Session { gap: size + i64::from(env.is_flink()) })
+        }
         "cumulate" if size % first != 0 => return Err(error("the step must divide the size", span)),
         "cumulate" => Shape::Spans(Spans::Cumulate { step: first, size, offset }),
         _ if offset != 0 => Shape::Spans(Spans::Offset(window, offset)),
@@ -276,7 +283,7 @@ impl Planner<'_> {
         rows.window_columns.push((all[usize::from(shares_start)..].to_vec(), all));
         let field = |name: &str| {
             let visibility = if name == "window_time" { Visibility::Implicit } else { Visibility::Listed };
-            Field { visibility, ..Field::new(qualifier, Column::new(name, DataType::Timestamp)) }
+            Field { visibility, narrow: WINDOW_BOUND, ..Field::new(qualifier, Column::new(name, DataType::Timestamp)) }
         };
         rows.extend(step, WINDOW_COLUMNS.map(field).into());
         rows.is_nested = true;

@@ -13,7 +13,7 @@ use super::refusal;
 use crate::client::package::Package;
 use crate::client::{Session, upload};
 use crate::commands::checkpoints::{LastSavepoint, PIECE_BYTES};
-use crate::commands::pipeline::{is_topology_file, read};
+use crate::commands::pipeline::{DialectArg, is_topology_file};
 use crate::error::CliError;
 
 /// The deepest nesting of folders. It also ends a cycle of links.
@@ -105,8 +105,8 @@ fn is_other_sql(path: &Path) -> io::Result<bool> {
 
 impl File {
     /// Checks a file and collects the files that it names. It gets those parameters of `template` that it declares.
-    pub(super) fn load(path: &Path, template: &v1::PipelineRequest) -> Result<Self, CliError> {
-        let contents = read(path)?;
+    pub(super) fn load(path: &Path, template: &v1::PipelineRequest, dialect: &DialectArg) -> Result<Self, CliError> {
+        let contents = dialect.read(path)?;
         let text = String::from_utf8_lossy(&contents).trim_start_matches('\u{feff}').to_owned();
         if text.contains("= \"<hidden ") {
             let cause = format!("{} has a `<hidden N>` placeholder from a stored version", path.display());

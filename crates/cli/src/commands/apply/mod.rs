@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use self::files::File;
 use self::report::Report;
-use super::pipeline::pair;
+use super::pipeline::{DialectArg, pair};
 use super::views;
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Output, Session, pipelines};
@@ -36,6 +36,8 @@ pub struct ApplyArgs {
     /// Override a parameter in each file that declares it
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
+    #[command(flatten)]
+    dialect: DialectArg,
     /// Print the changes without making them
     #[arg(long)]
     dry_run: bool,
@@ -144,7 +146,10 @@ impl ApplyArgs {
 
         let mut loaded = Vec::<File>::new();
         for path in paths {
-            let Some(file) = failures.check(&path.to_string_lossy(), File::load(&path, &template))? else { continue };
+            let Some(file) = failures.check(&path.to_string_lossy(), File::load(&path, &template, &self.dialect))?
+            else {
+                continue;
+            };
             if let Some(other) = loaded.iter().find(|other| other.name == file.name) {
                 let cause = format!("{} and {} both define {}", other.path.display(), path.display(), file.name);
                 return Err(refusal(cause, "give each pipeline its own `name`"));

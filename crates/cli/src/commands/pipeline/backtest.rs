@@ -11,7 +11,7 @@ use squall_pipeline::{Episode, RuleTotals};
 
 use super::progress::Progress;
 use super::summary::Summary;
-use super::{FileArgs, load, pair};
+use super::{FileArgs, pair};
 use crate::client::Output;
 use crate::error::{CliError, PipelineError};
 use crate::output::{Table, View, show, write_stderr};
@@ -73,7 +73,7 @@ impl View for Results {
 
 /// Prints each episode and the totals. The row counts go to stderr.
 pub fn backtest(args: &BacktestArgs, output: Output) -> Result<ExitCode, CliError> {
-    let mut pipeline = load(&args.file.file, &args.file.params)?;
+    let mut pipeline = args.file.load()?;
     let inputs: Vec<_> = args.inputs.iter().map(|(spout, path)| (spout.clone(), PathBuf::from(path))).collect();
     let options = Options { stuck_after: Duration::from_secs(10), ..Options::default() };
     let (topology, backtest) = pipeline.backtest(&inputs, u32::try_from(options.cores).unwrap_or(1))?;

@@ -13,7 +13,7 @@ use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::codes;
 use tempfile::NamedTempFile;
 
-use super::load;
+use super::{DialectArg, load};
 use crate::client::Session;
 use crate::client::package::Package;
 use crate::client::submission::Submission;
@@ -78,13 +78,14 @@ async fn plan_of(state: Continues, name: &str, session: &mut Session) -> Result<
 pub async fn prepare(
     file: &Path,
     params: &[(String, String)],
+    dialect: &DialectArg,
     runtime: Option<&Path>,
     state: Continues,
     reset: &[String],
     session: &mut Session,
 ) -> Result<Prepared, CliError> {
     let system = |what| move |source| CliError::System { what, source };
-    let mut pipeline = load(file, params)?;
+    let mut pipeline = load(file, params, dialect)?;
     if pipeline.follows_state()
         && let Some(plan) = plan_of(state, pipeline.name(), session).await?
     {

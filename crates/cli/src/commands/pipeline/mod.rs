@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use squall::Options;
-use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
+use squall_pipeline::{DIALECTS, MAX_FILE_BYTES, Outline, Pipeline, script_in_dialect};
 
 pub use backtest::{BacktestArgs, backtest};
 pub use deploy::{Continues, Prepared, is_topology_file, prepare};
@@ -31,7 +31,7 @@ pub use sql::{SqlArgs, sql};
 pub use test::test;
 
 use crate::client::Output;
-use crate::error::CliError;
+use crate::error::{CliError, PipelineError};
 use crate::output::{View, show, write};
 
 /// A pipeline and its parameters.
@@ -42,6 +42,45 @@ pub struct FileArgs {
     /// Override a parameter of the file
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
+    #[command(flatten)]
+    dialect: DialectArg,
+}
+
+impl FileArgs {
+    /// Reads the file, with the chosen dialect.
+    fn read(&self) -> Result<Vec<u8>, CliError> {
+        self.dialect.read(&self.file)
+    }
+
+    /// Reads and checks the pipeline.
+    fn load(&self) -> Result<Pipeline, CliError> {
+        load(&self.file, &self.params, &self.dialect)
+    }
+}
+
+/// The dialect of a script that names none.
+#[derive(clap::Args)]
+pub struct DialectArg {
+    /// Give this system's results in a .sql file, as SET 'squall.dialect' does
+    #[arg(long, value_name = "NAME", value_parser = DIALECTS)]
+    dialect: Option<String>,
+}
+
+impl DialectArg {
+    /// Returns `true` if the option was given.
+    pub fn is_set(&self) -> bool {
+        self.dialect.is_some()
+    }
+
+    /// Reads a pipeline's file, and adds the dialect to its text.
+    pub(super) fn read(&self, path: &Path) -> Result<Vec<u8>, CliError> {
+        let contents = read(path)?;
+        let Some(dialect) = &self.dialect else { return Ok(contents) };
+
+        script_in_dialect(&path.to_string_lossy(), &contents, dialect).ok_or_else(|| {
+            PipelineError::WrongOption("--dialect applies only to .sql files; in TOML, set the key `dialect`").into()
+        })
+    }
 }
 
 /// The arguments of `squall check`.
@@ -71,8 +110,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, CliError> {
 }
 
 /// Reads and checks a pipeline.
-fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> {
-    Ok(Pipeline::parse(&path.to_string_lossy(), &read(path)?, params)?)
+fn load(path: &Path, params: &[(String, String)], dialect: &DialectArg) -> Result<Pipeline, CliError> {
+    Ok(Pipeline::parse(&path.to_string_lossy(), &dialect.read(path)?, params)?)
 }
 
 /// Returns the runtime's options for a pipeline or a query in this process.
@@ -97,7 +136,7 @@ impl View for Outline {
 
 /// Checks a file and prints its graph.
 pub fn check(args: &CheckArgs, output: Output) -> Result<ExitCode, CliError> {
-    let pipeline = load(&args.file.file, &args.file.params)?;
+    let pipeline = args.file.load()?;
     show(&if args.explain { pipeline.explain() } else { pipeline.outline() }, output)?;
     Ok(ExitCode::SUCCESS)
 }

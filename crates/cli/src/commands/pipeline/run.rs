@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::progress::{Progress, REFRESH};
 use super::summary::Summary;
 use super::ui::{Ui, guarantees};
-use super::{FileArgs, read, runtime_options};
+use super::{FileArgs, runtime_options};
 use crate::client::Output;
 use crate::commands::checkpoints::{EditArgs, FromArgs};
 use crate::commands::results::LocalResults;
@@ -97,7 +97,7 @@ impl Loaded {
 
 /// Runs the file until its input ends or it is stopped, and prints a summary to stderr.
 pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
-    let loaded = (!args.watch).then(|| Loaded::parse(args, &read(&args.file.file)?)).transpose()?;
+    let loaded = (!args.watch).then(|| Loaded::parse(args, &args.file.read()?)).transpose()?;
     let ui = args.ui.then(|| Ui::start(args.ui_port)).transpose()?;
     let servers = Servers { ui, results: LocalResults::default() };
     match loaded {

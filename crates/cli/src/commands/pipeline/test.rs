@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use squall_pipeline::TestResult;
 
+use super::FileArgs;
 use super::progress::{is_from_component, print_logs};
-use super::{FileArgs, load};
 use crate::client::Output;
 use crate::error::{CliError, PipelineError};
 use crate::output::{View, show};
@@ -62,7 +62,7 @@ impl View for Results {
 /// Runs the tests. Exits with 1 if one fails, or if the file has none.
 pub fn test(args: &FileArgs, output: Output) -> Result<ExitCode, CliError> {
     print_logs(output, is_from_component);
-    let results = Results(load(&args.file, &args.params)?.test());
+    let results = Results(args.load()?.test());
     if results.0.is_empty() {
         return Err(PipelineError::NoTests(args.file.clone()).into());
     }

@@ -61,7 +61,7 @@ impl Watcher<'_> {
         loop {
             tokio::time::sleep(POLL).await;
             // While it is being saved, the file can be missing or incomplete, so two reads must agree.
-            let current = (super::read(&self.args.file.file).ok(), read_scripts(self.scripts.keys().cloned()));
+            let current = (self.args.file.read().ok(), read_scripts(self.scripts.keys().cloned()));
             let is_settled = previous.replace(current.clone()).as_ref() == Some(&current);
             let (Some(contents), scripts) = current else { continue };
             if is_settled && (contents != self.seen || scripts != self.scripts) {
@@ -106,7 +106,7 @@ impl Watcher<'_> {
 
 /// Runs the file, and again after each change, until Ctrl-C. The errors of a version are printed and do not end the command.
 pub(super) fn watch(args: &RunArgs, servers: &Servers, output: Output) -> Result<ExitCode, CliError> {
-    let mut watcher = Watcher { args, output, seen: super::read(&args.file.file)?, scripts: Scripts::new() };
+    let mut watcher = Watcher { args, output, seen: args.file.read()?, scripts: Scripts::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
     let mut stop = runtime.block_on(async { Stop::new(false) })?;

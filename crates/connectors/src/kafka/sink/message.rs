@@ -1,5 +1,6 @@
 //! Turns rows into Kafka messages.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::BaseRecord;
 use squall::{Column, DataType, Value};
@@ -236,27 +237,36 @@ impl Layout {
             let partition = i32::try_from(number).ok().filter(|partition| *partition >= 0);
             message.partition = Some(partition.ok_or_else(|| format!("the topic has no partition {number}"))?);
         }
-        message.headers = headers(cell(self.headers))?;
+
+        let shape = self.headers.and_then(|column| self.input[column].data_type.shape());
+        let is_binary = matches!(shape, Some(squall_types::Shape::Map(DataType::Bytes)));
+        message.headers = headers(cell(self.headers), is_binary)?;
         Ok(message)
     }
 }
 
-fn headers(value: &Value) -> Result<Option<OwnedHeaders>, String> {
+/// With `is_binary`, the value is a `map(bytes)`, which holds its bytes as base64.
+fn headers(value: &Value, is_binary: bool) -> Result<Option<OwnedHeaders>, String> {
     let entries = match value {
         Value::Null => return Ok(None),
         Value::Map(entries) => entries,
         _ => return Err("the headers must be a JSON object".to_owned()),
     };
     let mut headers = OwnedHeaders::new_with_capacity(entries.len());
-    let mut json = Vec::new();
+    let mut buffer = Vec::new();
     for (name, value) in entries.iter() {
         let value = match value {
             Value::Null => None,
+            Value::Str(text) if is_binary => {
+                buffer.clear();
+                BASE64_STANDARD.decode_vec(text.as_bytes(), &mut buffer).map_err(|_| "a header is not valid base64")?;
+                Some(&buffer[..])
+            }
             Value::Str(text) => Some(text.as_bytes()),
             other => {
-                json.clear();
-                squall_formats::write_json(other, &mut json);
-                Some(&json[..])
+                buffer.clear();
+                squall_formats::write_json(other, &mut buffer);
+                Some(&buffer[..])
             }
         };
         headers = headers.insert(Header { key: name, value });

@@ -54,7 +54,7 @@ pub struct KafkaSinkOptions {
     /// A `timestamp` column that sets the message's timestamp. The default is the time of sending.
     #[schemars(extend("x-role" = "tuning"))]
     pub timestamp_column: Option<String>,
-    /// A `json` column that holds the headers, as an object.
+    /// A `json` or `map` column that holds the headers. Text and bytes are written as they are, and other values as JSON.
     #[schemars(extend("x-role" = "tuning"))]
     pub headers_column: Option<String>,
     /// An `int` column that chooses the partition. The default follows from the key, as in the Java client.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rdkafka::Message;
 use rdkafka::message::{BorrowedMessage, Headers};
 use squall::{RecordBatch, Str, Timestamp, Value};
@@ -25,7 +26,8 @@ pub(super) enum Extra {
     TextKey,
     BytesKey,
     Timestamp,
-    Headers,
+    TextHeaders,
+    BytesHeaders,
     Partition,
     Offset,
     Tombstone,
@@ -203,10 +205,9 @@ fn extra_value(extra: Extra, message: &BorrowedMessage<'_>) -> Result<Value, &'s
         }
         Extra::BytesKey => message.key().map(|key| Value::Bytes(key.into())),
         Extra::Timestamp => message.timestamp().to_millis().map(|it| Value::Timestamp(Timestamp::from_millis(it))),
-        // rdkafka panics on a name that is not UTF-8, and has no other way to read it.
-        Extra::Headers => Some(
-            catch_unwind(AssertUnwindSafe(|| headers(message))).map_err(|_| "a header's name is not valid UTF-8")?,
-        ),
+        Extra::TextHeaders => Some(headers(message, |value| Value::Str(escape(value)))?),
+        // A nested value holds bytes as base64.
+        Extra::BytesHeaders => Some(headers(message, |value| Value::Str(BASE64_STANDARD.encode(value).into()))?),
         Extra::Partition => Some(Value::Int(message.partition().into())),
         Extra::Offset => Some(Value::Int(message.offset())),
         Extra::Tombstone => Some(Value::Bool(message.payload().is_none())),
@@ -215,12 +216,17 @@ fn extra_value(extra: Extra, message: &BorrowedMessage<'_>) -> Result<Value, &'s
     Ok(value.unwrap_or_default())
 }
 
-fn headers(message: &BorrowedMessage<'_>) -> Value {
-    let mut entries = BTreeMap::new();
-    for header in message.headers().into_iter().flat_map(Headers::iter) {
-        entries.insert(Str::new(header.key), header.value.map_or(Value::Null, |value| Value::Str(escape(value))));
-    }
-    Value::Map(Arc::new(entries))
+fn headers(message: &BorrowedMessage<'_>, read: fn(&[u8]) -> Value) -> Result<Value, &'static str> {
+    let collect = || {
+        let mut entries = BTreeMap::new();
+        for header in message.headers().into_iter().flat_map(Headers::iter) {
+            entries.insert(Str::new(header.key), header.value.map_or(Value::Null, read));
+        }
+        Value::Map(Arc::new(entries))
+    };
+
+    // rdkafka panics on a name that is not UTF-8, and has no other way to read it.
+    catch_unwind(AssertUnwindSafe(collect)).map_err(|_| "a header's name is not valid UTF-8")
 }
 
 /// Writes each byte that is not part of valid UTF-8 as `\xNN`.

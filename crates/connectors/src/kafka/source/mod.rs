@@ -79,6 +79,10 @@ pub struct KafkaSourceOptions {
     /// Adds a `json` column that holds the headers, as an object of strings.
     #[schemars(extend("x-role" = "shape"))]
     pub headers_column: Option<String>,
+    /// Makes `headers_column` a `map(bytes)`, which keeps binary values.
+    #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
+    pub binary_headers: bool,
     /// Adds an `int` column that holds the partition.
     #[schemars(extend("x-role" = "shape"))]
     pub partition_column: Option<String>,
@@ -131,6 +135,7 @@ impl KafkaSourceOptions {
             key_type: KeyType::default(),
             timestamp_column: None,
             headers_column: None,
+            binary_headers: false,
             partition_column: None,
             offset_column: None,
             tombstone_column: None,
@@ -147,10 +152,15 @@ impl KafkaSourceOptions {
             KeyType::Text => (Extra::TextKey, DataType::Text),
             KeyType::Bytes => (Extra::BytesKey, DataType::Bytes),
         };
+        let (headers, headers_type) = match DataType::nested(squall_types::Shape::Map(DataType::Bytes)) {
+            Ok(map) if self.binary_headers => (Extra::BytesHeaders, map),
+            _ => (Extra::TextHeaders, DataType::Json),
+        };
+
         [
             ("key_column", &self.key_column, key, key_type),
             ("timestamp_column", &self.timestamp_column, Extra::Timestamp, DataType::Timestamp),
-            ("headers_column", &self.headers_column, Extra::Headers, DataType::Json),
+            ("headers_column", &self.headers_column, headers, headers_type),
             ("partition_column", &self.partition_column, Extra::Partition, DataType::Int),
             ("offset_column", &self.offset_column, Extra::Offset, DataType::Int),
             ("tombstone_column", &self.tombstone_column, Extra::Tombstone, DataType::Bool),

@@ -6,7 +6,7 @@ use super::shape::Reading;
 use crate::document::Item;
 use crate::sql_file::nodes::IntoNode;
 use crate::sql_file::options::Options;
-use crate::sql_file::syntax::ast::{Column, Dialect, Table, Type};
+use crate::sql_file::syntax::ast::{Column, Syntax, Table, Type};
 use crate::sql_file::text::identifier;
 
 /// The digits that survive a cast from a float to a decimal.
@@ -16,7 +16,7 @@ const MD5_DIGITS: u32 = 32;
 
 pub(super) fn source(table: &Table, options: &mut Options<'_>) -> Reading {
     options.set("type", "generator");
-    options.set("rate", Item::Int(if table.dialect == Dialect::RisingWave { 10 } else { 10_000 }));
+    options.set("rate", Item::Int(if table.syntax == Syntax::RisingWave { 10 } else { 10_000 }));
     options.copy_number(&["rows-per-second", "datagen.rows.per.second"], "rate");
     options.choice(&["FORMAT"], &["PLAIN", "NATIVE"]);
     options.ignore(&["ENCODE", "datagen.split.num"]);

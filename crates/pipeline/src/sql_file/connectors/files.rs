@@ -41,6 +41,7 @@ pub(super) fn source(table: &Table, options: &mut Options<'_>) -> Reading {
 
     let mut reading = Reading::default();
     let format = Format::new(table, options);
+    refuse_raw_numbers(table, &format, options);
     options.choice(&["FORMAT"], &["PLAIN", "DEBEZIUM"]);
     if format.is_change_log() {
         reading.kind = SourceKind::Updating;
@@ -66,10 +67,20 @@ pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Writing {
     options.ignore(&["sink.rolling-policy.check-interval", "auto-compaction", "compaction.file-size"]);
 
     let format = Format::new(table, options);
+    refuse_raw_numbers(table, &format, options);
     if format.name == "csv" {
         options.set("header", false);
     }
     format.encode(table, options)
+}
+
+/// A file has one record on each line, and the bytes of a number can include a line break.
+fn refuse_raw_numbers(table: &Table, format: &Format, options: &mut Options<'_>) {
+    for (column, declared) in table.physical() {
+        if table.is_as_flink() && format.name == "text" && declared.is_binary_in_raw() {
+            options.refuse(&column.name.span, "Flink's raw numbers are not supported in a file", "use the format csv");
+        }
+    }
 }
 
 /// Parses a size in Flink's notation, whose units are powers of 1,024.

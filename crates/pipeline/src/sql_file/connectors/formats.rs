@@ -5,7 +5,7 @@ use squall::DataType;
 use super::shape::{Updates, Writing};
 use crate::sql_file::nodes;
 use crate::sql_file::options::Options;
-use crate::sql_file::syntax::ast::{Column, Dialect, Table, Type, Word};
+use crate::sql_file::syntax::ast::{Column, Syntax, Table, Type, Word};
 
 /// The name of each format in a script, and in a document.
 const FORMATS: [(&str, &str); 13] = [
@@ -141,7 +141,7 @@ impl Format {
             if declared.has_scale() && !(options.section.get("key").is_some() && table.is_in_key(column)) {
                 nodes::set(&mut field, &["round"], true);
             }
-            if self.name == "json" && table.dialect == Dialect::RisingWave {
+            if self.name == "json" && table.syntax == Syntax::RisingWave {
                 nodes::set(&mut field, &["ignore_case"], true);
             }
             // A deletion has only the key.
@@ -161,7 +161,7 @@ impl Format {
         }
         if options.choice(&["bad_data"], &["fail", "drop"]) == Some("drop") || ignores_errors {
             options.set("on_error", "skip");
-        } else if table.dialect != Dialect::RisingWave {
+        } else if table.syntax != Syntax::RisingWave {
             options.set("on_error", "fail");
         }
     }
@@ -190,8 +190,7 @@ impl Format {
             options.unsupported(&self.option("escape-character"), "remove it; a sink doubles quotes");
             options.unsupported(&self.option("null-literal"), "remove it, and use coalesce in the query");
         } else if self.name.ends_with("json") {
-            let standard = options.choice(&[&self.option("timestamp-format.standard")], &["SQL", "ISO-8601"]);
-            separator = Some(if standard == Some("ISO-8601") { 'T' } else { ' ' });
+            separator = Some(self::separator(&self.option("timestamp-format.standard"), options));
             options.choice(&[&self.option("encode.decimal-as-plain-number")], &["true"]);
             options.choice(&[&self.option("schema-include")], &["false"]);
             options.choice(&["json.timestamp_format"], &["rfc3339"]);
@@ -206,9 +205,14 @@ impl Format {
 
         let mut writing = Writing::new(table, if self.is_change_log() { Updates::Logged } else { Updates::Refused });
         let times = writing.columns.iter_mut().filter(|column| column.declared.data_type == DataType::Timestamp);
-        times.for_each(|column| column.separator = separator.filter(|_| table.dialect == Dialect::Flink));
+        times.for_each(|column| column.separator = separator.filter(|_| table.syntax == Syntax::Flink));
         writing
     }
+}
+
+/// Returns the character between a date and a time in the standard that an option names.
+pub(super) fn separator(option: &str, options: &mut Options<'_>) -> char {
+    if options.choice(&[option], &["SQL", "ISO-8601"]) == Some("ISO-8601") { 'T' } else { ' ' }
 }
 
 /// Warns of the columns for which the derived schema differs from the table.

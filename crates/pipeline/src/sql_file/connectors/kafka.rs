@@ -1,15 +1,17 @@
 //! Translates the `kafka` and `upsert-kafka` connectors.
 
 use squall::{DataType, Timestamp};
+use squall_types::Shape;
 
-use super::formats::Format;
+use super::formats::{Format, separator};
 use super::kafka_client::{COMPRESSION, GROUP, OFFSET_RESET, connect};
-use super::shape::{self, KEY_COLUMN, Reading, SourceKind, Updates, Writing};
+use super::shape::{self, KEY_COLUMN, KeyEncoding, Reading, SourceKind, Updates, Writing};
 use crate::sql_file::nodes;
 use crate::sql_file::options::Options;
-use crate::sql_file::syntax::ast::{Column, ColumnKind, Dialect, Table};
+use crate::sql_file::syntax::ast::{Column, ColumnKind, Syntax, Table, Type};
 use crate::sql_file::text::{identifier, literal};
 
+const KEY_TIMES: &str = "key.json.timestamp-format.standard";
 const KEY_FIELDS: [&str; 3] = ["key.fields", "primary_key", "sink.key_field"];
 
 /// The layout of the messages' keys.
@@ -31,13 +33,14 @@ impl<'t> Key<'t> {
         let find = |text: &str| formats.iter().copied().find(|format| format.eq_ignore_ascii_case(text));
         let format = options.parsed(&["key.format"], &help, find).unwrap_or(default);
 
-        // Flink's raw format encodes a number in binary.
-        let is_string = |column: &Column| match column.kind {
-            ColumnKind::Physical(declared) => matches!(declared.data_type, DataType::Text | DataType::Bytes),
+        let is_encodable = |column: &Column| match column.kind {
+            ColumnKind::Physical(declared) => {
+                matches!(declared.data_type, DataType::Text | DataType::Bytes) || is_raw_number(declared)
+            }
             _ => false,
         };
         if let Some(last) = columns.last().filter(|_| matches!(format, "raw" | "text"))
-            && (columns.len() > 1 || (format == "raw" && !is_string(last)))
+            && (columns.len() > 1 || (format == "raw" && !is_encodable(last)))
         {
             options.refuse(
                 &last.name.span,
@@ -54,8 +57,39 @@ impl<'t> Key<'t> {
         }
     }
 
+    fn has(&self, column: &Column) -> bool {
+        self.columns.iter().any(|own| own.name.text == column.name.text)
+    }
+
     fn is_only_in_key(&self, column: &Column) -> bool {
-        !self.is_in_value && self.columns.iter().any(|own| own.name.text == column.name.text)
+        !self.is_in_value && self.has(column)
+    }
+}
+
+/// Returns `true` for a value that the `raw` format must encode in binary, as Flink does.
+fn is_raw_number(declared: Type) -> bool {
+    declared.is_as_flink && declared.is_binary_in_raw()
+}
+
+fn raw_value(field: &str, declared: Type) -> String {
+    format!("\"RAW_VALUE\"({}, CAST(NULL AS {}))", identifier(field), declared.cast_name())
+}
+
+/// Reads a key in the `raw` format, and returns the SQL for its value.
+fn read_raw_key(declared: Type, options: &mut Options<'_>) -> String {
+    if is_raw_number(declared) {
+        options.set("key_type", "bytes");
+        return raw_value(KEY_COLUMN, declared);
+    }
+
+    options.set("key_type", declared.to_string());
+    identifier(KEY_COLUMN)
+}
+
+/// Warns of a table that Flink reads or writes in another way, unless the script has chosen a dialect.
+fn warn_of_flink(table: &Table, difference: &str, options: &mut Options<'_>) {
+    if table.may_expect_flink() {
+        options.warnings.push(format!("{difference}; for Flink's behaviour, add SET 'squall.dialect' = 'flink'"));
     }
 }
 
@@ -82,8 +116,7 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
             // The decoder would parse the key of a declared field as JSON.
             options.set("key", vec![KEY_COLUMN]);
             options.set("key_column", KEY_COLUMN);
-            options.set("key_type", declared.to_string());
-            reading.expressions.insert(column.name.text.clone(), identifier(KEY_COLUMN));
+            reading.expressions.insert(column.name.text.clone(), read_raw_key(declared, options));
             fields.retain(|(column, _)| !key.is_only_in_key(column));
         } else if format.name == "csv" {
             options.choice(&["value.fields-include"], &["ALL"]);
@@ -91,19 +124,31 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
     } else {
         for (column, declared) in fields.extract_if(.., |(column, _)| key.is_only_in_key(column)) {
             let name = &column.name.text;
-            let mut value = identifier(KEY_COLUMN);
-            if key.format == "json" {
+            let value = if key.format == "json" {
                 let member = literal(name.strip_prefix(&key.prefix).unwrap_or(name));
-                value = format!("CAST({value}::json ->> {member} AS {declared})");
+                format!("CAST({}::json ->> {member} AS {})", identifier(KEY_COLUMN), declared.cast_name())
             } else {
-                options.set("key_type", declared.to_string());
-            }
+                read_raw_key(declared, options)
+            };
             options.set("key_column", KEY_COLUMN);
             reading.expressions.insert(name.clone(), value);
         }
     }
 
+    if let [(column, declared)] = &mut fields[..]
+        && format.name == "text"
+        && declared.is_binary_in_raw()
+    {
+        warn_of_flink(table, "reads a raw number as text, where Flink reads it in binary", options);
+        if declared.is_as_flink {
+            options.set("format", "bytes");
+            reading.expressions.insert(column.name.text.clone(), raw_value(&column.field(), *declared));
+            *declared = DataType::Bytes.into();
+        }
+    }
+
     format.decode(table, &fields, false, options);
+    options.choice(&[KEY_TIMES], &["SQL", "ISO-8601"]);
     if is_updating && key.format != "raw" && !key.prefix.is_empty() {
         strip_key_prefix(table, &key, options);
     }
@@ -114,7 +159,9 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
         options.warnings.push("treats a message with an invalid key as an invalid record".to_owned());
     }
 
-    table.columns.iter().for_each(|column| read_metadata(column, &mut reading, options));
+    for column in &table.columns {
+        read_metadata(table, column, &mut reading, options);
+    }
     reading
 }
 
@@ -140,11 +187,11 @@ fn strip_key_prefix(table: &Table, key: &Key<'_>, options: &mut Options<'_>) {
 fn start(table: &Table, is_upsert: bool, options: &mut Options<'_>) {
     let times = ["scan.startup.timestamp-millis", "scan.startup.timestamp.millis"];
     let time = options.number(&times).map(Timestamp::from_millis);
-    let default = match table.dialect {
-        Dialect::Flink if !is_upsert => "group-offsets",
-        Dialect::Arroyo => "latest",
-        Dialect::RisingWave if time.is_some() => "timestamp",
-        Dialect::Flink | Dialect::RisingWave => "earliest",
+    let default = match table.syntax {
+        Syntax::Flink if !is_upsert => "group-offsets",
+        Syntax::Arroyo => "latest",
+        Syntax::RisingWave if time.is_some() => "timestamp",
+        Syntax::Flink | Syntax::RisingWave => "earliest",
     };
 
     let modes = ["group-offsets", "earliest-offset", "latest-offset", "timestamp", "group", "earliest", "latest"];
@@ -175,7 +222,7 @@ fn start(table: &Table, is_upsert: bool, options: &mut Options<'_>) {
     }
 }
 
-fn read_metadata(column: &Column, reading: &mut Reading, options: &mut Options<'_>) {
+fn read_metadata(table: &Table, column: &Column, reading: &mut Reading, options: &mut Options<'_>) {
     let ColumnKind::Metadata { declared, key, .. } = &column.kind else { return };
     let name = column.name.text.clone();
 
@@ -183,7 +230,14 @@ fn read_metadata(column: &Column, reading: &mut Reading, options: &mut Options<'
         "timestamp" => ("timestamp_column", DataType::Timestamp),
         "partition" => ("partition_column", DataType::Int),
         "offset" | "offset_id" => ("offset_column", DataType::Int),
-        "headers" => ("headers_column", DataType::Json),
+        "headers" if matches!(declared.data_type.shape(), Some(Shape::Map(DataType::Bytes))) => {
+            options.set("binary_headers", true);
+            ("headers_column", declared.data_type)
+        }
+        "headers" => {
+            warn_of_flink(table, "reads its headers as JSON, so a cast of one to STRING has quotes", options);
+            ("headers_column", DataType::Json)
+        }
         "key" => {
             options.set("key_type", declared.to_string());
             ("key_column", declared.data_type)
@@ -203,7 +257,7 @@ fn read_metadata(column: &Column, reading: &mut Reading, options: &mut Options<'
     }
     options.set(option, column.field());
     if declared.data_type != data_type {
-        reading.expressions.insert(name, format!("CAST({} AS {declared})", identifier(&column.field())));
+        reading.expressions.insert(name, format!("CAST({} AS {})", identifier(&column.field()), declared.cast_name()));
     }
 }
 
@@ -231,29 +285,80 @@ pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) ->
         }
     }
 
-    // The sink itself writes only a key of several columns as an object.
     writing.key = key.columns.iter().map(|column| column.name.text.clone()).collect();
-    if key.format == "json" && !key.columns.is_empty() && (key.columns.len() == 1 || !key.prefix.is_empty()) {
-        if format.is_change_log() {
-            options.unsupported("key.fields-prefix", "remove it");
-            options.warnings.push("writes its key as plain text, and not as a JSON object".to_owned());
-        } else {
-            writing.json_key = Some(key.prefix.clone());
-        }
-    }
+    writing.key_encoding = key_encoding(table, &key, &format, options);
 
     for column in &table.columns {
         let ColumnKind::Metadata { key, is_virtual: false, .. } = &column.kind else { continue };
         if !matches!(key.text.as_str(), "timestamp" | "headers") {
             options.refuse(&key.span, format!("the metadata `{}` cannot be written", key.text), "add VIRTUAL");
         }
+        if key.text == "headers" {
+            warn_of_flink(table, "writes headers of bytes as base64", options);
+        }
         options.set(&format!("{}_column", key.text), &column.name);
         writing.columns.iter_mut().filter(|it| it.name == column.name.text).for_each(|it| it.separator = None);
     }
 
-    let value = Vec::from_iter(table.physical().filter(|(it, _)| !key.is_only_in_key(it)).map(|(it, _)| &it.name));
-    if writing.json_key.is_some() || value.len() < writing.columns.len() {
-        options.set("value", value);
+    let value = Vec::from_iter(table.physical().filter(|(column, _)| !key.is_only_in_key(column)));
+    if let [(column, declared)] = value[..]
+        && format.name == "text"
+        && declared.is_binary_in_raw()
+    {
+        warn_of_flink(table, "writes a raw number as text, where Flink writes it in binary", options);
+        if declared.is_as_flink {
+            options.set("format", "bytes");
+            for output in &mut writing.columns {
+                output.is_raw = output.name == column.name.text;
+            }
+        }
+    }
+
+    if writing.key_encoding.is_some() || value.len() < writing.columns.len() {
+        options.set("value", Vec::from_iter(value.iter().map(|(column, _)| &column.name)));
     }
     writing
+}
+
+/// Returns the way in which the query encodes the key, or `None` if the sink does.
+fn key_encoding(table: &Table, key: &Key<'_>, format: &Format, options: &mut Options<'_>) -> Option<KeyEncoding> {
+    let types = Vec::from_iter(table.physical().filter(|(column, _)| key.has(column)));
+    let separator = separator(KEY_TIMES, options);
+
+    if key.format == "raw" && types.iter().any(|(_, declared)| is_raw_number(*declared)) {
+        return Some(KeyEncoding::Raw);
+    }
+    if key.format != "json" || key.columns.is_empty() {
+        return None;
+    }
+
+    for (column, declared) in types {
+        let is_nested = declared.data_type.base() == DataType::Json || declared.data_type.item().is_some();
+        if is_nested && table.is_as_flink() {
+            let message = "Flink's bytes of a key with an ARRAY, MAP or ROW are not supported";
+            options.refuse(&column.name.span, message, "use its members as the key");
+        } else if declared.data_type.is_decimal() || matches!(declared.data_type, DataType::Float | DataType::Timestamp)
+        {
+            let difference = format!("can write `{}` in its keys in another form than Flink does", column.name.text);
+            warn_of_flink(table, &difference, options);
+        }
+    }
+    if !table.is_as_flink() {
+        options.unsupported(KEY_TIMES, "add SET 'squall.dialect' = 'flink'");
+    }
+
+    // The sink itself writes only a key of several columns as an object, and then with the value's options.
+    if key.columns.len() > 1 && key.prefix.is_empty() && !table.is_as_flink() {
+        return None;
+    }
+    if format.is_change_log() {
+        options.unsupported("key.fields-prefix", "remove it");
+        if table.is_as_flink() {
+            options.unsupported("key.format", "remove the key, or use upsert-kafka; Flink's bytes cannot be repeated");
+        }
+        options.warnings.push("writes its key as plain text, and not as a JSON object".to_owned());
+        return None;
+    }
+
+    Some(KeyEncoding::Json { prefix: key.prefix.clone(), separator })
 }

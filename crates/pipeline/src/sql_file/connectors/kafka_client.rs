@@ -79,7 +79,11 @@ fn secure(options: &mut Options<'_>) {
     options.copy(&["properties.sasl.password", "auth.password"], "sasl.password");
 
     let Some(config) = options.text(&["properties.sasl.jaas.config"]) else { return };
-    match jaas_value(&config.text, "username").zip(jaas_value(&config.text, "password")) {
+
+    // Flink's manual writes a backslash before each quote.
+    let text =
+        if config.text.contains("username=\\\"") { config.text.replace("\\\"", "\"") } else { config.text.clone() };
+    match jaas_value(&text, "username").zip(jaas_value(&text, "password")) {
         Some((user, password)) => {
             options.set("sasl.username", user);
             options.set("sasl.password", &Word::new(password, &config.span));

@@ -10,6 +10,7 @@ mod kafka;
 mod kafka_client;
 mod login;
 mod mysql;
+mod native;
 mod postgres;
 pub(super) mod shape;
 
@@ -17,6 +18,7 @@ use self::shape::{Reading, Updates, Writing};
 use super::options::Options;
 use super::syntax::ast::Table;
 
+/// The connectors whose options are those of other systems.
 const CONNECTORS: [&str; 10] = [
     "kafka",
     "upsert-kafka",
@@ -40,7 +42,16 @@ fn connector(table: &Table, options: &mut Options<'_>) -> Option<&'static str> {
         options.refuse(&option.value.span, "the connector `mysql-cdc` is not supported", help);
         return None;
     }
-    options.choice(&["connector"], &CONNECTORS)
+
+    let mut names = [&CONNECTORS[..], &native::names()].concat();
+    names.sort_unstable();
+    names.dedup();
+    options.choice(&["connector"], &names)
+}
+
+/// Returns `true` if a table passes all its options on to one of Squall's connectors.
+pub(super) fn is_native(table: &Table) -> bool {
+    table.option("connector").is_some_and(|option| !CONNECTORS.iter().any(|name| option.value.is(name)))
 }
 
 /// Writes the section that reads a table. `is_temporal` tells whether a query joins it with `FOR SYSTEM_TIME`.
@@ -52,6 +63,7 @@ pub(super) fn source(table: &Table, is_temporal: bool, options: &mut Options<'_>
         "jdbc" | "postgres" => jdbc::lookup(table, is_temporal, options),
         "postgres-cdc" => postgres::changes(table, options),
         "datagen" => datagen::source(table, options),
+        name if is_native(table) => native::source(name, table, options),
         name => {
             options.refuse(&table.name.span, format!("a {name} table cannot be read"), "read its input instead");
             return None;
@@ -82,6 +94,7 @@ pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Option<Writing> 
             options.set("shared", true);
             Writing::new(table, Updates::Printed)
         }
+        name if is_native(table) => native::sink(name, table, options),
         name => {
             options.refuse(&table.name.span, format!("a {name} table cannot be written"), "insert into another table");
             return None;

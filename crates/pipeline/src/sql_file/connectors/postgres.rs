@@ -3,7 +3,7 @@
 use super::login::{self, TABLE_NAME, URL, encode};
 use super::shape::{self, Reading, SourceKind};
 use crate::sql_file::options::Options;
-use crate::sql_file::syntax::ast::{Dialect, Table, Word};
+use crate::sql_file::syntax::ast::{Syntax, Table, Word};
 
 const CDC_TUNING: [&str; 8] = [
     "changelog-mode",
@@ -78,7 +78,7 @@ fn from_host(options: &mut Options<'_>) -> (Word, Vec<String>) {
 pub(super) fn folded(table: &Table, name: &str) -> String {
     let fold = |part: &str| match part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(quoted) => quoted.to_owned(),
-        None if table.dialect == Dialect::Flink => part.to_ascii_lowercase(),
+        None if table.syntax == Syntax::Flink => part.to_ascii_lowercase(),
         None => part.to_owned(),
     };
     Vec::from_iter(name.split('.').map(fold)).join(".")

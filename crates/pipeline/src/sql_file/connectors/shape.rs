@@ -38,6 +38,16 @@ pub(crate) struct Output {
     pub declared: Type,
     /// For a timestamp that is written as text: the character between its date and its time.
     pub separator: Option<char>,
+    /// Whether the value is written as Flink's `raw` format writes a number.
+    pub is_raw: bool,
+}
+
+/// The way in which a query computes [`KEY_COLUMN`] from the key's columns.
+pub(crate) enum KeyEncoding {
+    /// A JSON object, whose names lose `prefix`. `separator` is as for an [`Output`].
+    Json { prefix: String, separator: char },
+    /// One number in Flink's `raw` format.
+    Raw,
 }
 
 pub(crate) struct Writing {
@@ -45,8 +55,8 @@ pub(crate) struct Writing {
     pub columns: Vec<Output>,
     /// The names of the key's columns.
     pub key: Vec<String>,
-    /// If the key is written as a JSON object in [`KEY_COLUMN`]: the prefix that its names lose.
-    pub json_key: Option<String>,
+    /// Set unless the sink itself encodes the key.
+    pub key_encoding: Option<KeyEncoding>,
     /// A constant that is added to each row.
     pub label: Option<String>,
     pub has_metadata: bool,
@@ -59,12 +69,12 @@ impl Writing {
     pub(super) fn new(table: &Table, updates: Updates) -> Self {
         let output = |column: &Column| match column.kind {
             ColumnKind::Physical(declared) | ColumnKind::Metadata { declared, is_virtual: false, .. } => {
-                Some(Output { name: column.name.text.clone(), declared, separator: None })
+                Some(Output { name: column.name.text.clone(), declared, separator: None, is_raw: false })
             }
             _ => None,
         };
         let columns = table.columns.iter().filter_map(output).collect();
-        Self { updates, columns, key: Vec::new(), json_key: None, label: None, has_metadata: false }
+        Self { updates, columns, key: Vec::new(), key_encoding: None, label: None, has_metadata: false }
     }
 }
 

@@ -5,8 +5,12 @@ use std::time::Duration;
 
 use squall::DataType;
 
+use crate::keys::Dialect;
 use crate::problem::Span;
 use crate::sql_file::text::Sql;
+
+/// The setting that names the dialect.
+pub(crate) const DIALECT: &str = "squall.dialect";
 
 #[derive(Default)]
 pub(crate) struct Script {
@@ -16,6 +20,8 @@ pub(crate) struct Script {
     pub inserts: Vec<Insert>,
     /// The names of the tables from which others take their columns or options.
     pub templates: Vec<Word>,
+    /// The places of the values that have no effect. Nothing checks them, so each could be a secret.
+    pub unused_values: Vec<Span>,
 }
 
 impl Script {
@@ -28,7 +34,12 @@ impl Script {
     }
 
     pub fn is_for_flink(&self) -> bool {
-        self.tables.iter().all(|table| table.dialect == Dialect::Flink)
+        self.tables.iter().all(|table| table.syntax == Syntax::Flink)
+    }
+
+    /// Returns the dialect that the script names.
+    pub fn dialect(&self) -> Option<Dialect> {
+        Dialect::named(&self.settings.iter().find(|setting| setting.key.text == DIALECT)?.value.text)
     }
 
     pub fn names(&self) -> impl Iterator<Item = &Word> {
@@ -76,7 +87,7 @@ impl Property {
 
 /// The system for which a table was written. It decides the defaults.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum Syntax {
     #[default]
     Flink,
     Arroyo,
@@ -87,7 +98,9 @@ pub(crate) enum Dialect {
 #[derive(Clone, Default)]
 pub(crate) struct Table {
     pub name: Word,
-    pub dialect: Dialect,
+    pub syntax: Syntax,
+    /// The dialect that the script names.
+    pub dialect: Option<Dialect>,
     /// Empty for a sink that takes the columns of its query.
     pub columns: Vec<Column>,
     pub key: Vec<Word>,
@@ -104,6 +117,16 @@ impl Table {
 
     pub fn option(&self, key: &str) -> Option<&Property> {
         self.options.iter().find(|option| option.key.text == key)
+    }
+
+    /// Returns `true` if the table must be read and written as Flink would.
+    pub fn is_as_flink(&self) -> bool {
+        self.dialect == Some(Dialect::Flink)
+    }
+
+    /// Returns `true` if the table was probably written for Flink, and the script has not chosen between the results.
+    pub fn may_expect_flink(&self) -> bool {
+        self.dialect.is_none() && self.syntax == Syntax::Flink
     }
 
     pub fn is_in_key(&self, column: &Column) -> bool {
@@ -160,14 +183,47 @@ pub(crate) enum ColumnKind {
 #[derive(Clone, Copy)]
 pub(crate) struct Type {
     pub data_type: DataType,
-    /// The bits of an integer, the length of a string, or the fractional digits of a timestamp.
+    /// The bits of a number, the length of a string, or the fractional digits of a timestamp. For a list, those of its items.
     pub size: Option<u32>,
     pub has_zone: bool,
     /// Whether the type is `TIME`, which is held as text.
     pub is_time: bool,
+    /// Whether the script has Flink's dialect, in which a cast names other types.
+    pub is_as_flink: bool,
 }
 
 impl Type {
+    /// Returns the name in Flink of a boolean, an int, a float, a timestamp or a list of them.
+    pub fn flink_name(self) -> Option<String> {
+        let item = self.data_type.item();
+        let name = match (item.unwrap_or(self.data_type), self.size) {
+            (DataType::Bool, _) => "BOOLEAN".to_owned(),
+            (DataType::Int, Some(8)) => "TINYINT".to_owned(),
+            (DataType::Int, Some(16)) => "SMALLINT".to_owned(),
+            (DataType::Int, Some(32)) => "INT".to_owned(),
+            (DataType::Int, _) => "BIGINT".to_owned(),
+            (DataType::Float, Some(32)) => "FLOAT".to_owned(),
+            (DataType::Float, _) => "DOUBLE".to_owned(),
+            (DataType::Timestamp, places) => {
+                format!("TIMESTAMP{}({})", if self.has_zone { "_LTZ" } else { "" }, places.unwrap_or(6))
+            }
+            _ => return None,
+        };
+
+        Some(if item.is_some() { format!("ARRAY<{name}>") } else { name })
+    }
+
+    /// Returns the name that a cast uses. In Flink's dialect, `int` and `float` would have only 32 bits.
+    pub fn cast_name(self) -> String {
+        let is_scalar = self.data_type.item().is_none();
+        self.flink_name().filter(|_| self.is_as_flink && is_scalar).unwrap_or_else(|| self.to_string())
+    }
+
+    /// Returns `true` if Flink's `raw` format writes the type in binary.
+    pub fn is_binary_in_raw(self) -> bool {
+        matches!(self.data_type, DataType::Bool | DataType::Int | DataType::Float)
+    }
+
     /// Returns `true` if the type or one of its parts is a decimal with a fixed scale.
     pub fn has_scale(self) -> bool {
         self.to_string().contains("decimal(")
@@ -176,11 +232,11 @@ impl Type {
 
 impl From<DataType> for Type {
     fn from(data_type: DataType) -> Self {
-        Self { data_type, size: None, has_zone: false, is_time: false }
+        Self { data_type, size: None, has_zone: false, is_time: false, is_as_flink: false }
     }
 }
 
-/// Writes the type as a field or a cast names it.
+/// Writes the type as a field names it.
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.data_type.item() {

@@ -8,6 +8,7 @@ use squall_types::{NestedType, Shape, TypeError};
 
 use super::ast::{Column, ColumnKind, Table, Type, Watermark, Word};
 use super::cursor::{Cursor, starts_with};
+use crate::keys::Dialect;
 use crate::sql_file::text::Sql;
 
 /// The deepest nesting of `ARRAY`, `MAP` and `ROW`.
@@ -88,8 +89,9 @@ impl Cursor<'_> {
                 && self.accept("METADATA")
             {
                 let key = if self.accept("FROM") { self.string()? } else { column.name.clone() };
-                // Flink declares headers as a map of bytes, but they are read and written as text.
-                let declared = if declared.data_type.shape().is_some() { DataType::Json.into() } else { declared };
+                // Flink declares headers as a map of bytes. Other dialects read and write them as text.
+                let is_json = declared.data_type.shape().is_some() && !declared.is_as_flink;
+                let declared = if is_json { DataType::Json.into() } else { declared };
                 column.kind = ColumnKind::Metadata { declared, key, is_virtual: self.accept("VIRTUAL") };
             } else if let ColumnKind::Physical(declared) = column.kind
                 && self.accept_any(&["AS", "GENERATED ALWAYS AS"])
@@ -117,7 +119,7 @@ impl Cursor<'_> {
         let Some(declared) = declared else { return Some(ColumnKind::Computed(expression)) };
 
         let mut cast = Sql::new("CAST(", &expression.span);
-        cast.append(&expression).push(&format!(" AS {declared})"));
+        cast.append(&expression).push(&format!(" AS {})", declared.cast_name()));
         Some(ColumnKind::Computed(cast))
     }
 
@@ -145,13 +147,14 @@ impl Cursor<'_> {
         let mut declared = if self.accept("ARRAY <") {
             let item = self.part(depth)?;
             self.expect(">")?;
-            self.checked(DataType::any_list_of(item))?
+            Type { data_type: self.checked(DataType::any_list_of(item.data_type))?.data_type, is_time: false, ..item }
         } else if self.accept_any(&["ROW", "STRUCT"]) {
-            let members = self.parts(|this| Some(squall::Column::new(this.name()?.text, this.part(depth)?)))?;
+            let members =
+                self.parts(|this| Some(squall::Column::new(this.name()?.text, this.part(depth)?.data_type)))?;
             self.checked(DataType::nested(Shape::Record(members)))?
         } else if self.accept_any(&["MAP", "MULTISET"]) {
             // Keys are text in every format. A multiset maps each value to its count.
-            let value = self.parts(|this| this.part(depth))?.get(1).copied().unwrap_or(DataType::Int);
+            let value = self.parts(|this| this.part(depth))?.get(1).map_or(DataType::Int, |value| value.data_type);
             self.checked(DataType::nested(Shape::Map(value)))?
         } else {
             self.scalar_type()?
@@ -165,17 +168,17 @@ impl Cursor<'_> {
 
     fn checked(&mut self, nested: Result<DataType, TypeError>) -> Option<Type> {
         match nested {
-            Ok(data_type) => Some(data_type.into()),
+            Ok(data_type) => Some(Type { is_as_flink: self.is_as_flink(), ..data_type.into() }),
             Err(error) => self.refuse(&self.span(), "invalid type", &error.to_string()),
         }
     }
 
     /// Reads the type of an item or a member.
-    fn part(&mut self, depth: usize) -> Option<DataType> {
+    fn part(&mut self, depth: usize) -> Option<Type> {
         let declared = self.data_type(depth + 1)?;
         self.accept_any(&["NOT NULL", "NULL"]);
         self.skip_comment_clause()?;
-        Some(declared.data_type)
+        Some(declared)
     }
 
     /// Reads a list between parentheses or angle brackets.
@@ -206,14 +209,15 @@ impl Cursor<'_> {
             "smallint" | "int2" => (DataType::Int, Some(16)),
             "int" | "integer" | "int4" => (DataType::Int, Some(32)),
             "bigint" | "int8" => (DataType::Int, Some(64)),
-            "float" | "real" | "double" | "float4" | "float8" => (DataType::Float, None),
+            "float" | "real" | "float4" => (DataType::Float, Some(32)),
+            "double" | "float8" => (DataType::Float, Some(64)),
             "string" | "text" | "varchar" | "char" | "character" => (DataType::Text, first),
             "time" | "uuid" => (DataType::Text, None),
             "bytes" | "bytea" | "binary" | "varbinary" => (DataType::Bytes, first),
             "date" => (DataType::Date, None),
             "timestamp" | "timestamp_ltz" | "timestamptz" | "datetime" => (DataType::Timestamp, first),
             "json" | "jsonb" | "variant" => (DataType::Json, None),
-            "decimal" | "dec" | "numeric" => match decimal(&arguments) {
+            "decimal" | "dec" | "numeric" => match decimal(&arguments, self.is_as_flink()) {
                 Some(data_type) => (data_type, None),
                 None => {
                     return self.refuse(&name.span, "invalid decimal type", "use 1 to 38 digits, and no more places");
@@ -225,12 +229,17 @@ impl Cursor<'_> {
                 return self.refuse(&name.span, format!("unknown type `{}`", name.text), help);
             }
         };
-        Some(Type { data_type, size, has_zone, is_time: name.is("time") })
+        Some(Type { data_type, size, has_zone, is_time: name.is("time"), is_as_flink: self.is_as_flink() })
+    }
+
+    fn is_as_flink(&self) -> bool {
+        self.dialect == Some(Dialect::Flink)
     }
 }
 
-fn decimal(arguments: &[u32]) -> Option<DataType> {
+fn decimal(arguments: &[u32], is_as_flink: bool) -> Option<DataType> {
     match *arguments {
+        [] if is_as_flink => DataType::decimal(10, 0),
         [] => Some(DataType::Numeric),
         [precision] => DataType::decimal(precision.try_into().ok()?, 0),
         [precision, scale] => DataType::decimal(precision.try_into().ok()?, scale.try_into().ok()?),

@@ -3,6 +3,7 @@
 use super::ast::{Property, Word};
 use super::lexer::{Kind, Token};
 use crate::codes;
+use crate::keys::Dialect;
 use crate::problem::{Problems, Span};
 use crate::sql_file::text::Sql;
 
@@ -15,6 +16,8 @@ pub(super) struct Cursor<'a> {
     pub rest: &'a [Token<'a>],
     /// The place of the statement's last token.
     pub end: Span,
+    /// The dialect that the script names.
+    pub dialect: Option<Dialect>,
     pub problems: &'a mut Problems,
 }
 

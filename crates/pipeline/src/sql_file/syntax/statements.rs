@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::ast::{ColumnKind, Dialect, Insert, Property, Script, Table, View, Word};
+use super::ast::{ColumnKind, Insert, Property, Script, Syntax, Table, View, Word};
 use super::cursor::{Cursor, MAX_ITEMS, starts_with};
 use super::lexer::{self, Kind, Token};
 use crate::codes;
+use crate::keys::Dialect;
 use crate::problem::Problems;
 use crate::sql_file::text::{Sql, identifier};
 
@@ -14,11 +15,19 @@ const MAX_STATEMENTS: usize = 512;
 const PRINTED: &str = "select";
 /// The hints that can change results. Others only choose a plan.
 const REFUSED_HINTS: [&str; 3] = ["OPTIONS", "STATE_TTL", "LOOKUP"];
+/// The statements that only prepare or inspect a client's session. A function from a jar is refused where it is created.
+const WITHOUT_EFFECT: [&str; 6] = ["ADD JAR", "REMOVE JAR", "SHOW", "DESCRIBE", "DESC", "EXPLAIN"];
 /// The parts of a table that `LIKE` can leave out.
 const LIKE_PARTS: [&str; 7] = ["ALL", "CONSTRAINTS", "GENERATED", "METADATA", "OPTIONS", "PARTITIONS", "WATERMARKS"];
 
 /// Returns the valid statements of a script, and reports the others.
 pub(crate) fn parse(text: &str, problems: &mut Problems) -> Script {
+    // The dialect decides the types of columns, and can be set after them.
+    let dialect = parse_in(None, text, &mut Problems::default()).dialect();
+    parse_in(dialect, text, problems)
+}
+
+fn parse_in(dialect: Option<Dialect>, text: &str, problems: &mut Problems) -> Script {
     let mut script = Script::default();
     let (comments, tokens): (Vec<_>, Vec<_>) = lexer::tokens(text).partition(|token| token.kind == Kind::Comment);
     comments.iter().for_each(|comment| check_hint(comment, problems));
@@ -36,7 +45,7 @@ pub(crate) fn parse(text: &str, problems: &mut Problems) -> Script {
             break;
         }
 
-        let mut cursor = Cursor { script: text, rest, end: rest[rest.len() - 1].span(), problems };
+        let mut cursor = Cursor { script: text, rest, end: rest[rest.len() - 1].span(), dialect, problems };
         if cursor.statement(&mut script).is_some() && !cursor.rest.is_empty() {
             cursor.expected::<()>("`;`");
         }
@@ -70,6 +79,10 @@ impl Cursor<'_> {
             self.select(script)
         } else if self.accept_any(&["DROP TEMPORARY", "DROP MATERIALIZED", "DROP"]) {
             self.drop_unknown(script)
+        } else if self.accept_any(&WITHOUT_EFFECT) {
+            let rest = std::mem::take(&mut self.rest);
+            script.unused_values.extend(rest.iter().filter(|token| token.kind == Kind::String).map(Token::span));
+            Some(())
         } else if self.sees("INSERT OVERWRITE") {
             self.refuse(&span, "INSERT OVERWRITE is not supported", "use INSERT INTO with an empty target")
         } else {
@@ -135,7 +148,7 @@ impl Cursor<'_> {
 
         let options = vec![Property::implied("connector", Word::new("print", &name.span))];
         script.inserts.push(Insert { table: name.clone(), columns: Vec::new(), query: self.query()? });
-        script.tables.push(Table { name, options, ..Table::default() });
+        script.tables.push(Table { name, options, dialect: self.dialect, ..Table::default() });
         Some(())
     }
 
@@ -144,9 +157,9 @@ impl Cursor<'_> {
         self.accept_any(&["TEMPORARY", "TEMP"]);
 
         if self.accept("TABLE") {
-            self.table(script, Dialect::Flink)
+            self.table(script, Syntax::Flink)
         } else if self.accept("SOURCE") {
-            self.table(script, Dialect::RisingWave)
+            self.table(script, Syntax::RisingWave)
         } else if self.accept("SINK") {
             self.sink(script)
         } else if self.accept("VIEW") {
@@ -192,11 +205,11 @@ impl Cursor<'_> {
         };
 
         script.inserts.push(Insert { table: name.clone(), columns: Vec::new(), query });
-        self.clauses(script, Table { name, dialect: Dialect::RisingWave, ..Table::default() })
+        self.clauses(script, Table { name, syntax: Syntax::RisingWave, ..Table::default() })
     }
 
-    fn table(&mut self, script: &mut Script, dialect: Dialect) -> Option<()> {
-        let mut table = Table { name: self.new_name(script)?, dialect, ..Table::default() };
+    fn table(&mut self, script: &mut Script, syntax: Syntax) -> Option<()> {
+        let mut table = Table { name: self.new_name(script)?, syntax, ..Table::default() };
         if self.sees("(") {
             self.list(|cursor| cursor.element(&mut table))?;
         }
@@ -223,7 +236,7 @@ impl Cursor<'_> {
             } else if self.accept("LIKE") {
                 self.like(script, &mut table)?;
             } else if self.accept("FROM") {
-                table.dialect = Dialect::RisingWave;
+                table.syntax = Syntax::RisingWave;
                 table.options.extend(self.earlier_table(script)?.options.iter().cloned());
                 self.expect("TABLE")?;
                 table.options.push(Property::implied("table.name", self.string()?));
@@ -239,27 +252,38 @@ impl Cursor<'_> {
             }
         }
 
-        self.refuse_repeats("column", table.columns.iter().map(|column| &column.name))?;
-        self.refuse_repeats("option", table.options.iter().map(|option| &option.key))?;
+        self.refuse_repeated_columns(&table)?;
+
+        // As in Flink, the last value of an option applies.
+        let mut seen = BTreeSet::new();
+        for option in std::mem::take(&mut table.options).into_iter().rev() {
+            if seen.insert(option.key.text.clone()) {
+                table.options.insert(0, option);
+            } else {
+                script.unused_values.push(option.value.span);
+            }
+        }
 
         let is_arroyo = ["type", "bootstrap_servers"].iter().any(|key| table.option(key).is_some());
-        if table.dialect == Dialect::Flink && is_arroyo {
-            table.dialect = Dialect::Arroyo;
+        if table.syntax == Syntax::Flink && is_arroyo {
+            table.syntax = Syntax::Arroyo;
         }
+
+        table.dialect = self.dialect;
         script.tables.push(table);
         Some(())
     }
 
-    fn refuse_repeats<'w>(&mut self, kind: &str, mut names: impl Iterator<Item = &'w Word>) -> Option<()> {
+    fn refuse_repeated_columns(&mut self, table: &Table) -> Option<()> {
         let mut seen = BTreeSet::new();
-        match names.find(|name| !seen.insert(&name.text)) {
-            Some(name) => self.refuse(&name.span, format!("the {kind} `{}` appears twice", name.text), "remove one"),
+        match table.columns.iter().map(|column| &column.name).find(|name| !seen.insert(&name.text)) {
+            Some(name) => self.refuse(&name.span, format!("the column `{}` appears twice", name.text), "remove one"),
             None => Some(()),
         }
     }
 
     fn format(&mut self, table: &mut Table) -> Option<()> {
-        table.dialect = Dialect::RisingWave;
+        table.syntax = Syntax::RisingWave;
         table.options.push(Property::implied("FORMAT", self.name()?));
 
         self.expect("ENCODE")?;
@@ -285,7 +309,7 @@ impl Cursor<'_> {
             );
         }
 
-        table.dialect = Dialect::RisingWave;
+        table.syntax = Syntax::RisingWave;
         table.options.push(Property::implied("FORMAT", Word::new(format, &span)));
         table.options.push(Property::implied("ENCODE", Word::new(encoding, &span)));
         Some(())

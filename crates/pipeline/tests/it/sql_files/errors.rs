@@ -23,7 +23,6 @@ fn options_are_refused_by_name() {
         ("'scan.startup.mode' = §'specific-offsets'", "unsupported value `specific-offsets`"),
         ("§'scan.startup.timestamp-millis' = '5'", "not supported"),
         ("'json.fail-on-missing-field' = §'true'", "fail-on-missing-field"),
-        ("§'topic' = 'other'", "appears twice"),
         ("'properties.group.id' = §'${GROUP}'", "not substituted"),
         ("'properties.no.such' = §'1'", "no.such"),
         ("'squall.rat' = §'1'", "unknown key `rat`"),

@@ -1,5 +1,6 @@
 //! Pipelines that are written as SQL scripts.
 
+mod dialect;
 mod errors;
 mod results;
 mod secrets;

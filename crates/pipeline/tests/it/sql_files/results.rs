@@ -169,3 +169,20 @@ fn datagen_makes_times_nulls_and_varying_lengths() {
     );
     assert_eq!(run(&script, ""), ["400,true,true,1,3"]);
 }
+
+#[test]
+fn a_table_can_name_a_connector_of_toml_files() {
+    let script = |option: &str| {
+        format!(
+            "CREATE TABLE s (n INT, who STRING) WITH ('connector' = 'file', 'path' = 'FOLDER/in/day/part-0', 'format' = 'json',
+               'fields.who.path' = 'user.name', {option});
+             CREATE TABLE o (who STRING, twice INT)
+               WITH ('connector' = 'file', 'path' = 'FOLDER/out/', 'format' = 'csv', 'header' = 'false');
+             INSERT INTO o SELECT who, n * 2 FROM s"
+        )
+    };
+    assert_eq!(run(&script(""), r#"{"n":4,"user":{"name":"ann"}}"#), ["ann,8"]);
+
+    let refusal = super::parse(&script("'folow' = 'true'")).err().unwrap().to_string();
+    assert!(refusal.contains("did you mean `follow`"), "{refusal}");
+}

@@ -2,6 +2,7 @@
 
 use squall_test_servers::{Kafka, Mysql, Postgres, wait_for};
 
+use super::dialect::FLINK;
 use super::results::{CSV_IN, CSV_OUT, run};
 use super::valid;
 
@@ -52,6 +53,43 @@ fn topics_are_read_as_in_flink_and_arroyo() {
 
     let totals = "SELECT size, sum(total) FROM t GROUP BY size";
     assert_eq!(read("size INT, total INT", "'connector' = 'kafka', 'topic' = 'out'", totals), ["2,18", "3,27"]);
+}
+
+#[test]
+fn headers_keys_and_raw_numbers_have_flinks_bytes() {
+    let kafka = Kafka::start();
+    for topic in ["numbers", "totals"] {
+        kafka.create_topic(topic, 1);
+    }
+    let server = format!("'properties.bootstrap.servers' = '{}'", kafka.brokers());
+    let numbers = format!(
+        "CREATE TABLE numbers (k SMALLINT, n INT, headers MAP<STRING, BYTES> METADATA)
+         WITH ('connector' = 'kafka', 'topic' = 'numbers', {server}, 'format' = 'raw', 'key.format' = 'raw',
+           'key.fields' = 'k', 'value.fields-include' = 'EXCEPT_KEY', 'scan.bounded.mode' = 'latest-offset');"
+    );
+
+    // The numbers' bytes are the letters `AB` and `abcd`.
+    let write = format!(
+        "{FLINK} CREATE TABLE s (kind STRING, ts TIMESTAMP(3), m DECIMAL(5, 2)) {CSV_IN}; {numbers}
+         CREATE TABLE totals (ts TIMESTAMP(3), m DECIMAL(5, 2), total BIGINT, PRIMARY KEY (ts, m) NOT ENFORCED)
+         WITH ('connector' = 'upsert-kafka', 'topic' = 'totals', {server}, 'key.format' = 'json', 'value.format' = 'json',
+           'value.json.timestamp-format.standard' = 'ISO-8601');
+         INSERT INTO numbers SELECT 16706, 1633837924, MAP['type', CAST(kind AS BYTES)] FROM s;
+         INSERT INTO totals SELECT ts, m, COUNT(*) FROM s GROUP BY ts, m;
+         CREATE TABLE o {CSV_OUT} AS SELECT kind FROM s"
+    );
+    run(&write, "order,2026-03-01 10:00:00,100\nrefund,2026-03-01 10:00:00,100\n");
+
+    let read = |topic: &str, form: &str| kafka.kcat(&["-C", "-e", "-q", "-t", topic, "-f", form], "");
+    let mut messages = Vec::from_iter(read("numbers", "%k %s %h\n").lines().map(str::to_owned));
+    messages.sort();
+    assert_eq!(messages, ["AB abcd type=order", "AB abcd type=refund"]);
+
+    let upsert = r#"{"ts":"2026-03-01 10:00:00","m":1E+2} {"ts":"2026-03-01T10:00:00","m":100.00,"total":2}"#;
+    assert_eq!(read("totals", "%k %s\n").lines().last(), Some(upsert));
+
+    let query = "SELECT k, n FROM numbers WHERE CAST(headers['type'] AS STRING) = 'order'";
+    assert_eq!(run(&format!("{FLINK} {numbers} CREATE TABLE o {CSV_OUT} AS {query}"), ""), ["16706,1633837924"]);
 }
 
 #[test]

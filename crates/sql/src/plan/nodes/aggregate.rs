@@ -115,6 +115,9 @@ pub struct WindowAggregate {
     pub aggregation: Aggregation,
     /// The windows.
     pub window: Window,
+    /// The microseconds that were added to a session's gap, so that rows which are exactly one gap apart share a session.
+    /// They are not part of the emitted bounds.
+    pub overlap: i64,
 }
 
 /// An aggregation without a window.
@@ -366,7 +369,8 @@ impl AggregateNode<'_> {
         let Self { input, group_by } = *self;
         let keys = group_by.key_width();
         let items: Vec<_> = group_by.key_items().into_iter().chain([time]).chain(group_by.arguments()).collect();
-        let shape = WindowAggregate { aggregation: group_by.aggregation(), window };
+        let overlap = i64::from(matches!(window, Window::Session { .. }) && lowering.env.is_flink());
+        let shape = WindowAggregate { aggregation: group_by.aggregation(), window, overlap };
 
         let mut flow = lowering.flow_for(input, &items);
         if !matches!(flow.operator, Operator::Map) {

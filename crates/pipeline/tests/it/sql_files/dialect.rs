@@ -1,0 +1,92 @@
+//! Scripts in Flink's dialect. The tests of `squall-operators` compare these expressions and bytes with Flink itself.
+
+use squall_pipeline::script_in_dialect;
+
+use super::results::{CSV_IN, CSV_OUT, run};
+use super::{KAFKA, compile, parse, topic, valid};
+
+pub(super) const FLINK: &str = "SET 'squall.dialect' = 'flink';";
+
+#[test]
+fn columns_keep_their_declared_types_through_views_and_inserts() {
+    let script = format!(
+        "CREATE TABLE s (i INT, l BIGINT, f FLOAT, ts TIMESTAMP(3), d DECIMAL, quarter AS EXTRACT(MINUTE FROM ts) / 15 * 15) {CSV_IN};
+         CREATE VIEW v AS SELECT * FROM s;
+         CREATE TABLE o (twice INT, wide BIGINT, f STRING, ts STRING, d DECIMAL(5, 1), quarter INT, exact DOUBLE) {CSV_OUT};
+         INSERT INTO o SELECT i * 2, l * 2, CAST(f AS STRING), CAST(ts AS STRING), d, quarter, l FROM v"
+    );
+    let input = "2147483647,4294967296,1.123456789,2026-03-01 10:47:05.12,2.5\n";
+
+    let flinks = "-2,8589934592,1.1234568,2026-03-01 10:47:05.120,3.0,45,4294967296.0";
+    assert_eq!(run(&format!("{script}; {FLINK}"), input), [flinks]);
+
+    let own = "4294967294,8589934592,1.123456789,2026-03-01 10:47:05.12+00,2.5,47,4294967296.0";
+    assert_eq!(run(&script, input), [own]);
+}
+
+#[test]
+fn a_chosen_dialect_is_stored_with_the_script() {
+    let script = topic("", "") + "SELECT avg(n) FROM s -- without an end";
+    let chosen = String::from_utf8(script_in_dialect("a.sql", script.as_bytes(), "flink").unwrap()).unwrap();
+
+    assert_eq!(compile(&chosen).logic, compile(&format!("{FLINK} {script}")).logic);
+    assert_ne!(compile(&chosen).logic, compile(&script).logic);
+    assert_eq!(compile(&format!("SET 'squall.dialect' = 'squall'; {script}")).logic, compile(&script).logic);
+    assert_eq!(script_in_dialect("a.toml", b"name = 'a'", "flink"), None);
+
+    let both = script_in_dialect("a.sql", chosen.as_bytes(), "risingwave").unwrap();
+    assert!(parse(str::from_utf8(&both).unwrap()).err().unwrap().to_string().contains("contradicts"));
+}
+
+#[test]
+fn each_difference_is_reported_until_a_dialect_is_chosen() {
+    let sink = format!(
+        "CREATE TABLE o (k STRING, ts TIMESTAMP(3), total DOUBLE, PRIMARY KEY (k, ts) NOT ENFORCED)
+         WITH ({}, 'key.format' = 'json', 'value.format' = 'json');",
+        KAFKA.replace("'kafka'", "'upsert-kafka'").replace("'t'", "'o'")
+    );
+    let query = "INSERT INTO o SELECT CONCAT(k, 'x'), ts, AVG(n) FROM s WHERE ROUND(n) > 1 GROUP BY CONCAT(k, 'x'), ts";
+    let script = topic("", "") + &sink + query;
+    let warnings = |text: &str| valid(text).outline().warnings;
+
+    let found = warnings(&script);
+    for expected in ["CONCAT(k, 'x')", "AVG(n)", "ROUND(n)", "`ts` in its keys", "--dialect"] {
+        assert_eq!(found.iter().filter(|warning| warning.contains(expected)).count(), 1, "{expected}: {found:#?}");
+    }
+    assert_eq!(found.len(), 5, "{found:#?}");
+
+    for dialect in ["flink", "squall"] {
+        assert_eq!(warnings(&format!("SET 'squall.dialect' = '{dialect}'; {script}")), [""; 0]);
+    }
+    assert_eq!(warnings(&(topic("", "type = 'source'") + "SELECT CONCAT(k, 'x') FROM s")), [""; 0]);
+}
+
+#[test]
+fn the_types_of_a_toml_source_are_checked() {
+    let refusal = |dialect: &str, types: &str| {
+        let text = format!(
+            "name = 't'\ndialect = '{dialect}'\n[spout.s]\ntype = 'stdin'\nfields = {{ n = 'int' }}\nflink_types = {types}\n\
+             [sink.o]\ntype = 'stdout'\ninput = 's'"
+        );
+        squall_pipeline::Pipeline::parse("t.toml", text.as_bytes(), &[]).err().map(|invalid| invalid.to_string())
+    };
+
+    assert_eq!(refusal("flink", "{ n = 'INT' }"), None);
+    assert!(refusal("flink", "{ m = 'INT' }").unwrap().contains("unknown column `m`"));
+    assert!(refusal("flink", "{ n = 'FLOAT' }").unwrap().contains("cannot be declared as FLOAT"));
+    assert!(refusal("squall", "{ n = 'INT' }").unwrap().contains("only to Flink's dialect"));
+}
+
+#[test]
+fn statements_and_options_without_effect_are_accepted_and_not_stored() {
+    let login = r#"'properties.security.protocol' = 'SASL_PLAINTEXT', 'properties.sasl.mechanism' = 'PLAIN',
+        'properties.sasl.jaas.config' = 'Module required username=\"ann\" password=\"hunter3\";'"#;
+    let script = format!(
+        "ADD JAR 'https://example.org/hunter1.jar'; SHOW JARS;
+         CREATE TABLE s (n INT) WITH ('topic' = 'hunter2', {KAFKA}, 'format' = 'json', {login});
+         DESCRIBE s; SELECT n FROM s"
+    );
+
+    let hidden = Vec::from_iter(compile(&script).literals.ranges.into_iter().map(|range| &script[range])).concat();
+    assert_eq!(hidden.matches("hunter").count(), 3, "{hidden}");
+}

@@ -1,0 +1,219 @@
+//! The parts of Flink's dialect that belong to the planner, and the warnings for a script that has not chosen it.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{
+    self, CastKind, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, Ident, SelectItem, Spanned,
+};
+
+use super::clauses::{function_name, positional};
+use super::dialects::{instantiate, returned_type};
+use super::planner::INSERT_ALIAS;
+use crate::error::excerpt;
+use crate::expr::flink::AVG;
+use crate::functions::flink::types::Kind;
+use crate::functions::flink::{refuse, table};
+use crate::syntax::{ON_EMPTY, ON_ERROR};
+use crate::{Environment, SqlError};
+
+/// `avg` repeats its argument. This limit on its text keeps nested calls from growing exponentially.
+const MAX_AVERAGED_BYTES: usize = 64 << 10;
+
+/// The aggregates that differ, and Flink's behaviour.
+const AGGREGATES: [(&[&str], &str); 5] = [
+    (&["avg"], "the average of ints is an int, and that of decimals has a fixed scale"),
+    (&["sum"], "a sum of ints wraps around at their size"),
+    (&["stddev", "stddev_pop", "stddev_samp", "variance", "var_pop", "var_samp"], "the result for ints is an int"),
+    (&["first_value", "last_value"], "an aggregate follows the order of arrival, and not of event time"),
+    (&JSON_AGGREGATES, "it is text without spaces"),
+];
+const JSON_AGGREGATES: [&str; 2] = ["json_arrayagg", "jsonb_object_agg"];
+
+/// Flink's behaviour in the forms that are not expressions.
+pub(super) const ORDER: &str = "NULL is the least value";
+pub(super) const SESSION: &str = "two rows that are exactly one gap apart are in one session";
+
+/// Warns of one use of a form that differs, if the environment asks for that.
+pub(super) fn warn_of(form: &dyn std::fmt::Display, difference: &str, env: &Environment) {
+    if env.functions.compares_with_flink && !difference.is_empty() {
+        let form = excerpt(&form.to_string());
+        env.rules().warn_of_flink(format!("{form} can have another result in Flink, where {difference}"));
+    }
+}
+
+/// Warns of each expression that Flink's dialect would replace. This reads the query as it was written.
+pub(super) fn warn(query: &ast::Query, env: &Environment) {
+    if !env.functions.compares_with_flink {
+        return;
+    }
+
+    let _ = crate::visit::expressions(inserted(query).unwrap_or(query), |expr| {
+        warn_of(expr, difference(expr, env).unwrap_or_default(), env);
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+/// Returns the user's query inside the one that converts its columns to those of a table.
+fn inserted(query: &ast::Query) -> Option<&ast::Query> {
+    match &query.body.as_select()?.from.first()?.relation {
+        ast::TableFactor::Derived { subquery, alias: Some(alias), .. } if alias.name.value == INSERT_ALIAS => {
+            Some(subquery)
+        }
+        _ => None,
+    }
+}
+
+fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
+    let is_plain = |field: &CeilFloorKind| *field == CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
+
+    let name = match expr {
+        Ast::Cast { kind: CastKind::Cast | CastKind::TryCast, expr, data_type, .. } => {
+            let is_null = matches!(&**expr, Ast::Value(value) if value.value == ast::Value::Null);
+            return Kind::named(data_type).filter(|_| !is_null).map(cast_difference);
+        }
+        Ast::Like { escape_char: None, pattern, .. } | Ast::SimilarTo { escape_char: None, pattern, .. } => {
+            let is_literal = matches!(&**pattern, Ast::Value(_));
+            return (!is_literal || pattern.to_string().contains('\\')).then_some("a backslash is not an escape");
+        }
+        Ast::Function(function) => function_name(function).filter(|name| env.functions.get(name).is_none())?,
+        Ast::BinaryOp { op, .. } => op.to_string(),
+        Ast::Ceil { field, .. } => if is_plain(field) { "ceil" } else { "CEIL" }.to_owned(),
+        Ast::Floor { field, .. } => if is_plain(field) { "floor" } else { "FLOOR" }.to_owned(),
+        Ast::Extract { .. } => "EXTRACT".to_owned(),
+        Ast::IsJson { .. } => "IS JSON".to_owned(),
+        Ast::Overlay { .. } => "overlay".to_owned(),
+        Ast::Substring { .. } => "substring".to_owned(),
+        _ => return None,
+    };
+
+    let aggregate = AGGREGATES.iter().find(|(names, _)| names.contains(&name.as_str()));
+    aggregate.map(|(_, difference)| *difference).or_else(|| Some(table::find(&name)?.difference))
+}
+
+fn cast_difference(to: Kind) -> &'static str {
+    match to {
+        Kind::Bool => "fewer words are accepted",
+        Kind::Int(_) => "a fraction is dropped, and a large number wraps around",
+        Kind::Real => "FLOAT has 32 bits",
+        Kind::Double => "a FLOAT is widened with its rounding error",
+        Kind::Decimal(..) => "a number that does not fit is NULL, and DECIMAL alone has no places",
+        Kind::Text { .. } => "booleans, doubles, timestamps and bytes have another text",
+        Kind::Bytes => "the bytes are those of the text",
+        Kind::Date | Kind::Time(_) => "further places are dropped, and other forms of text are accepted",
+    }
+}
+
+/// Rewrites the calls whose arguments the binder needs in another form.
+pub(super) fn rewrite(query: &mut ast::Query, env: &Environment) -> Result<(), SqlError> {
+    if !env.is_flink() {
+        return Ok(());
+    }
+
+    let mut rewriter = Rewriter { env, refusal: None };
+    let _ = crate::visit::nodes_mut(query, &mut rewriter);
+    rewriter.refusal.map_or(Ok(()), Err)
+}
+
+struct Rewriter<'a> {
+    env: &'a Environment,
+    refusal: Option<SqlError>,
+}
+
+impl Rewriter<'_> {
+    fn name(&self, expr: &Ast) -> Option<String> {
+        let Ast::Function(function) = expr else { return None };
+        function_name(function).filter(|name| self.env.functions.get(name).is_none())
+    }
+
+    /// Keeps the name of a result whose call is replaced.
+    fn name_results(&self, body: &mut ast::SetExpr) {
+        match body {
+            ast::SetExpr::Select(select) => {
+                for item in &mut select.projection {
+                    if let SelectItem::UnnamedExpr(expr) = &*item
+                        && self.name(expr).is_some_and(|name| name == "avg")
+                    {
+                        let alias = Ident::with_span(expr.span(), "avg");
+                        *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                    }
+                }
+            }
+            ast::SetExpr::SetOperation { left, .. } => self.name_results(left),
+            _ => {}
+        }
+    }
+}
+
+impl ast::VisitorMut for Rewriter<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
+        self.name_results(&mut query.body);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Ast) -> ControlFlow<()> {
+        let (Some(name), Ast::Function(function)) = (self.name(expr), &*expr) else { return ControlFlow::Continue(()) };
+
+        let (replacement, help) = match name.as_str() {
+            "avg" => (average(function), "select its argument in a subquery"),
+            "json_value" => {
+                (json_value(function), "write JSON_VALUE(doc, path [RETURNING type] [... ON EMPTY] [... ON ERROR])")
+            }
+            "str_to_map" => (with_separators(function), "pass the text, and both separators or none"),
+            name if JSON_AGGREGATES.contains(&name) => (None, "build the text with LISTAGG and JSON_STRING"),
+            _ => return ControlFlow::Continue(()),
+        };
+
+        let Some(replacement) = replacement else {
+            self.refusal = Some(refuse(&name.replace("jsonb_object_", "json_object"), expr.span()).help(help));
+            return ControlFlow::Break(());
+        };
+
+        *expr = replacement;
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns the quotient of the sum and the count, each with the clauses of `avg`.
+fn average(function: &ast::Function) -> Option<Ast> {
+    (function.to_string().len() <= MAX_AVERAGED_BYTES).then_some(())?;
+    let renamed = |name: &str| {
+        Ast::Function(ast::Function { name: Ident::with_span(function.name.span(), name).into(), ..function.clone() })
+    };
+
+    instantiate(&format!("\"{AVG}\"(c0, c1)"), &[&renamed("sum"), &renamed("count")], function.span())
+}
+
+fn arguments(function: &ast::Function) -> &[FunctionArg] {
+    if let ast::FunctionArguments::List(list) = &function.args { &list.args } else { &[] }
+}
+
+fn with_separators(function: &ast::Function) -> Option<Ast> {
+    match arguments(function) {
+        [text] => instantiate("str_to_map(c0, ',', '=')", &[positional(text)?], function.span()),
+        _ => Some(Ast::Function(function.clone())),
+    }
+}
+
+/// Passes the clauses of `json_value` as arguments.
+fn json_value(function: &ast::Function) -> Option<Ast> {
+    let [document, path, clauses @ ..] = arguments(function) else { return None };
+    let null = instantiate("NULL", &[], function.span())?;
+
+    let mut results = [&null, &null];
+    for clause in clauses {
+        let (FunctionArg::Named { arg: ast::FunctionArgExpr::Expr(result), .. }
+        | FunctionArg::ExprNamed { arg: ast::FunctionArgExpr::Expr(result), .. }) = clause
+        else {
+            return None;
+        };
+
+        let text = clause.to_string();
+        results[[ON_EMPTY, ON_ERROR].iter().position(|name| text.starts_with(&format!("\"{name}\"")))?] = result;
+    }
+
+    let returned = returned_type(function).map_or("STRING".to_owned(), ToString::to_string);
+    let call = format!("json_value(c0, c1, CAST(NULL AS {returned}), c2, c3)");
+    instantiate(&call, &[positional(document)?, positional(path)?, results[0], results[1]], function.span())
+}
