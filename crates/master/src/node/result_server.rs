@@ -171,6 +171,8 @@ impl Launcher {
 
         let mut command = tokio::process::Command::new(program);
         command.arg0("squall").arg(ARGUMENT).arg(serde_json::to_string(&settings)?).env_clear();
+        // The limit applies to resident memory, so the allocator must not keep the buffers of a large download.
+        command.env("MIMALLOC_PURGE_DELAY", "0");
         // In its own group, the server does not get the Ctrl-C that is meant for the master.
         command.stdin(stdin).stdout(Stdio::null()).process_group(0).kill_on_drop(true).spawn()
     }
