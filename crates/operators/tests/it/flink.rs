@@ -3,6 +3,8 @@
 //! `tests/flink` has a table of edge values, expressions and queries over it, and the answers that Flink gave. The soak
 //! test asks Flink again, also about random combinations. With `SQUALL_WRITE_GOLDEN=1`, it records the answers.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of a test read its own files")]
+
 use std::collections::BTreeMap;
 use std::str::FromStr as _;
 

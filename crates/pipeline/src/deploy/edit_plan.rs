@@ -73,7 +73,10 @@ impl Pipeline {
                 if node.output == Output::Totals && self.schema_of(component).removes_rows() {
                     node.filter = Some(self.logic_after_grouping(component).unwrap_or_else(|| node.logic.clone()));
                 }
-                if node.output == Output::Changes {
+
+                // No edit of a query that reads an updating result is accepted.
+                let reads_updates = component.inputs.iter().any(|input| self.streams[input].is_updating());
+                if node.output == Output::Changes && !reads_updates {
                     node.removal_steps = self.hash_removal_steps(component);
                 }
             }

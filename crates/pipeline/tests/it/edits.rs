@@ -227,7 +227,7 @@ fn a_step_that_removals_pass_cannot_change_inside_a_query() {
         (with(top), with(&top.replace("shop, cents FROM", "shop, cents * 2 AS cents FROM"))),
         (with(latest), with(latest).replace("least = 0", "least = 1")),
     ] {
-        Version::of(&old).refuses(&new, "`out` would keep rows", &["out"]);
+        Version::of(&old).refuses(&new, "`out` would keep rows", &["q"]);
     }
 
     // This filter comes before the ranks, so no removal passes it.

@@ -410,7 +410,7 @@ impl Bolt for Delay {
 async fn timers_can_wait_while_the_topology_is_inactive() {
     let connector = Connector::default();
     let delay = component("window", Some("in"), |it| {
-        _ = it.stream("default", ["at"]).timers::<i64>("due", TimeDomain::Processing)
+        _ = it.stream("default", ["at"]).timers::<i64>("due", TimeDomain::Processing);
     });
     let program =
         program_with(&connector, SourceSettings::default(), Code::bolt(|| Delay(None)), |it| it.components[1] = delay);

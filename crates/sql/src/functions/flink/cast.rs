@@ -17,6 +17,8 @@ use crate::{EvalError, SqlError};
 /// The longest text of a decimal, and its largest exponent. They bound the cost of rounding.
 const MAX_DECIMAL_TEXT: usize = 1_000;
 
+type Conversion = Box<dyn Fn(&Value) -> Eval<Value> + Send + Sync>;
+
 /// Compiles a literal. One with a point is a decimal, and one with an exponent a double.
 pub(crate) fn literal(digits: &str, span: Span) -> Option<Typed> {
     let (value, kind) = if digits.contains(['e', 'E']) {
@@ -64,7 +66,7 @@ pub(crate) fn cast(
         return Ok(Some(Typed { operand, narrow: to.narrow() }));
     }
 
-    let convert: Box<dyn Fn(&Value) -> Eval<Value> + Send + Sync> = match (from, to) {
+    let convert: Conversion = match (from, to) {
         (_, Kind::Text { least, most }) => {
             let Some(form) = Form::of(value, nested)? else { return Ok(None) };
             Box::new(move |value| sized(&form.write(value)?, least, most))
@@ -161,7 +163,7 @@ fn parse_decimal(text: &str, precision: u8, scale: u8) -> Option<Value> {
     let number: BigDecimal = digits.parse().ok()?;
     let places = number.fractional_digit_count();
     let whole = number.digits().cast_signed().checked_sub(places)?;
-    let is_zero = number == BigDecimal::from(0);
+    let is_zero = number == 0;
 
     let fits = places.unsigned_abs() <= MAX_DECIMAL_TEXT as u64 && (is_zero || whole <= i64::from(precision - scale));
     fits.then(|| fit(&number, precision, scale))

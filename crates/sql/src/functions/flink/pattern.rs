@@ -65,7 +65,7 @@ impl<const IS_LENIENT: bool, const READS: bool> Pattern<IS_LENIENT, READS> {
             (b'y' | b'M' | b'E', 1..=4) | (b'd' | b'H' | b'h' | b'm' | b's', 1 | 2) | (b'a', 1) => true,
             (b'S', 1..=9) | (b'X' | b'Z', 1..=3) => true,
             (b'u', 1..=4) => !IS_LENIENT,
-            (b'Y', 1..=4) | (b'D', 1..=3) | (b'w' | b'k' | b'K', 1 | 2) | (b'z', 1..=3) => !READS,
+            (b'Y', 1..=4) | (b'D' | b'z', 1..=3) | (b'w' | b'k' | b'K', 1 | 2) => !READS,
             (b'Q' | b'e', 1 | 2) => !READS && !IS_LENIENT,
             _ => false,
         }
@@ -133,7 +133,7 @@ impl<const IS_LENIENT: bool> Pattern<IS_LENIENT, false> {
                 Part::Field(b'Z', _) => text.push_str("+0000"),
                 Part::Field(b'z', _) => text.push_str("UTC"),
                 Part::Field(letter, count) => {
-                    _ = write!(text, "{:01$}", number(time, letter, count, IS_LENIENT), count)
+                    _ = write!(text, "{:01$}", number(time, letter, count, IS_LENIENT), count);
                 }
             }
         }

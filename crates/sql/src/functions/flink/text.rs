@@ -12,7 +12,7 @@ use super::{Call, Compiled, invalid_in_flink};
 use crate::EvalError;
 use crate::expr::node::{Eval, Node, combine};
 use crate::expr::types::Type;
-use crate::functions::param::{Bytes, Int, IntoValue as _, Param as _, Text, check_size, collect_list};
+use crate::functions::param::{Bytes, Int, IntoValue, Param as _, Text, check_size, collect_list};
 use crate::functions::text::{length, push, skip, take};
 use crate::functions::{self, Builtin, with_nulls};
 
@@ -181,9 +181,9 @@ fn replace(text: &str, from: &str, to: &str) -> Eval<CompactString> {
 
 fn split(text: &str, separator: &str) -> Eval<Vec<Value>> {
     if separator.is_empty() || text.is_empty() {
-        return collect_list(text.split_inclusive(|_| true).map(|letter| letter.into_value()));
+        return collect_list(text.split_inclusive(|_| true).map(IntoValue::into_value));
     }
-    collect_list(text.split(separator).map(|part| part.into_value()))
+    collect_list(text.split(separator).map(IntoValue::into_value))
 }
 
 /// An empty separator stands for any white space.
