@@ -97,6 +97,15 @@ impl Job {
     pub fn signal(&self, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_child(self.child.as_ref().unwrap());
         rustix::process::kill_process(pid, signal).unwrap();
+
+        // The other threads run on until one has taken the signal.
+        if signal == rustix::process::Signal::STOP {
+            let is_running = |thread: std::fs::DirEntry| {
+                std::fs::read_to_string(thread.path().join("status")).is_ok_and(|it| !it.contains("(stopped)"))
+            };
+            let threads = || std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).unwrap();
+            self.wait_until("the process to stop", |_| !threads().flatten().any(is_running));
+        }
     }
 
     /// Kills the process with SIGKILL.
