@@ -58,6 +58,7 @@ impl Base {
         let sql = self.pipeline.table_queries("").remove(name)?;
         let mut catalog = Catalog { streams: self.pipeline.streams.clone(), ..Catalog::default() };
         catalog.env.set_revision(self.pipeline.revision);
+        catalog.env.set_dialect(self.pipeline.top.dialect.unwrap_or_default().into());
 
         Some(squall_sql::plan(&sql, &catalog).ok()?.output().columns.clone())
     }
@@ -80,9 +81,9 @@ impl Base {
         self.pipeline.components.iter().filter(|it| it.section() == "spout" && needed.contains(&it.id))
     }
 
-    /// Returns the sections that declare the `needed` components. With `waits_for_end`, no row is late.
+    /// Returns the dialect, and the sections that declare the `needed` components. With `waits_for_end`, no row is late.
     pub fn sections(&self, needed: &BTreeSet<String>, waits_for_end: bool) -> String {
-        let mut text = String::new();
+        let mut text: String = self.root.entries().iter().filter(|it| it.key == "dialect").map(line).collect();
         for shared in self.root.entries().iter().filter(|it| SHARED_SECTIONS.contains(&it.key.as_str())) {
             text += &format!("\n[{}]\n", shared.key);
             text.extend(shared.node.entries().iter().map(line));

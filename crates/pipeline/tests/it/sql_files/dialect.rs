@@ -90,3 +90,12 @@ fn statements_and_options_without_effect_are_accepted_and_not_stored() {
     let hidden = Vec::from_iter(compile(&script).literals.ranges.into_iter().map(|range| &script[range])).concat();
     assert_eq!(hidden.matches("hunter").count(), 3, "{hidden}");
 }
+
+#[test]
+fn a_query_over_a_script_has_its_dialect() {
+    let script = format!("{FLINK} {} SELECT * FROM s", topic("", ""));
+    let session = squall_pipeline::Session::with_file("a.sql", script.as_bytes(), &[]).unwrap();
+
+    let query = session.prepare("SELECT avg(n) AS mean FROM s").unwrap_or_else(|invalid| panic!("{invalid}"));
+    assert_eq!(query.columns()[0].data_type, squall::DataType::Int);
+}

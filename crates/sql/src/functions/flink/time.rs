@@ -131,16 +131,14 @@ pub(super) fn extract(call: &Call<'_>) -> Result {
         "dayofyear" => (Unit::Doy, call.clone()),
         name => (Unit::compile(name).map_err(|error| error.at(call.span))?, call.clone()),
     };
-    let [Some(kind @ (Kind::Date | Kind::Time(_)))] = call.kinds()[..] else { return Ok(None) };
+    let [Some(Kind::Date | Kind::Time(_))] = call.kinds()[..] else { return Ok(None) };
 
     Ok(Some(strict(&call, Kind::Int(64), move |[at]| {
         let micros = Time::read(&(), at)?.micros();
-        // Without a zone, Flink divides towards 1970, so the fields of an earlier time can be negative.
+        // Flink divides towards 1970, so the fields of an earlier time can be negative.
         let rounded = millis(at)? * MILLISECOND;
-        let (day, time) = match kind {
-            Kind::Time(Narrow::Instant(_)) => (rounded, rounded.rem_euclid(DAY)),
-            _ => (rounded / DAY * DAY, rounded % DAY),
-        };
+        let day = rounded / DAY * DAY;
+        let time = rounded % DAY;
 
         Ok(Value::Int(match unit {
             Unit::Epoch => rounded / SECOND,
@@ -282,11 +280,9 @@ pub(super) fn from_epoch(call: &Call<'_>) -> Result {
             Kind::Int(_) => {
                 Some((i128::from(Int::read(&(), number)?) * 1_000_000).div_euclid(10_i128.pow(places as u32)))
             }
-            Kind::Decimal(..) if places <= 3 => {
-                let millis = big(Exact::read(&(), number)?) * BigDecimal::new(1.into(), places - 3);
-                scaled(&millis.with_scale_round(0, RoundingMode::Down), 3)
+            Kind::Decimal(..) => {
+                scaled(&big(Exact::read(&(), number)?).with_scale_round(0, RoundingMode::Down), places)
             }
-            Kind::Decimal(..) => scaled(&big(Exact::read(&(), number)?), places),
             _ if double(number, kind)?.is_nan() => Some(0),
             _ => shortest(double(number, kind)?).ok().and_then(|number| scaled(&number, places)),
         };
