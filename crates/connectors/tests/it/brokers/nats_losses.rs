@@ -454,11 +454,14 @@ fn a_loss_just_before_a_stop(broker: &Broker) {
         job.wait().unwrap();
         assert!(job.log().contains("read them"), "{}", job.log());
 
+        // A position is saved with the rows of a pull. If the stop comes first, the next run finds the loss again.
+        let may_repeat = is_durable && !ids(&job.rows()).contains(&4_999);
+
         publish(broker, stream, &id_lines([5_000]));
         job.start();
         job.wait_until("the new row", |job| ids(&job.rows()).contains(&5_000));
         job.stop();
-        assert!(!job.log().contains("read them"), "{}", job.log());
+        assert!(may_repeat || !job.log().contains("read them"), "{}", job.log());
     }
 }
 
