@@ -57,7 +57,8 @@ impl Markers {
             .await?;
         if !found.try_get::<_, bool>(0)? {
             // Without the lock, concurrent statements collide in the catalog.
-            let ((high, low), definition) = (lock_keys(MARKER_TABLE), self.definition());
+            let (high, low) = lock_keys(MARKER_TABLE);
+            let definition = self.definition();
             let lock = format!("SELECT pg_catalog.pg_advisory_xact_lock({high}, {low})");
             client.batch_execute(&format!("BEGIN; {lock}; CREATE TABLE IF NOT EXISTS {definition}; COMMIT")).await?;
         }
