@@ -232,11 +232,14 @@ pub(crate) fn opensearch() -> PathBuf {
     maven_install("opensearch", OPENSEARCH_VERSION, include_str!("opensearch.pom.xml"))
 }
 
-/// Installs Java with its compiler and Flink, and returns Flink's class path.
-pub(crate) fn flink() -> PathBuf {
+/// Installs Flink and a Java for it, and returns the path of `java` and Flink's class path.
+pub(crate) fn flink() -> (PathBuf, PathBuf) {
     let _lock = lock("flink");
     java_compiler();
-    maven_install("flink", FLINK_VERSION, include_str!("flink.pom.xml"))
+
+    // Before version 19, Java writes some floats with more digits than they need.
+    let java = conda_install("openjdk", "21", &cache(), "java").expect("this test needs `micromamba` on the PATH");
+    (java, maven_install("flink", FLINK_VERSION, include_str!("flink.pom.xml")))
 }
 
 /// Returns the path of SeaweedFS's `weed`: conda-forge's build, or else the one on the `PATH`.

@@ -132,20 +132,26 @@ fn value(json: &Json, data_type: DataType) -> Value {
 }
 
 /// Java's mathematical functions and the order of a sum may change the last digits of a float.
-fn is_same(own: &Value, flinks: &Value, sql_type: &str) -> bool {
+fn is_same(own: &Value, flinks: &Value, sql_type: &str, has_sums: bool) -> bool {
     match (own, flinks) {
         (Value::Null, _) | (_, Value::Null) => own == flinks,
         _ if sql_type.starts_with("DECIMAL") => Decimal::from_value(own) == Decimal::from_value(flinks),
+        (Value::List(own), Value::List(flinks)) => {
+            let item_type = sql_type.trim_start_matches("ARRAY<").trim_end_matches('>').trim_end_matches(" NOT NULL");
+            own.len() == flinks.len() && own.iter().zip(flinks.iter()).all(|(a, b)| is_same(a, b, item_type, has_sums))
+        }
+        (Value::Float(own), Value::Float(flinks)) if sql_type == "FLOAT" && !has_sums => {
+            (*own as f32).total_cmp(&(*flinks as f32)).is_eq() || (own.is_nan() && flinks.is_nan())
+        }
         (Value::Float(own), Value::Float(flinks)) => {
             let tolerance = if sql_type == "FLOAT" { 1e-6 } else { 1e-12 };
             own.total_cmp(flinks).is_eq()
                 || (own.is_nan() && flinks.is_nan())
                 || (flinks.is_finite() && (own - flinks).abs() <= tolerance * flinks.abs())
         }
-        // Before version 19, Java also prints more digits of some floats than they need.
         (Value::Str(own), Value::Str(flinks)) if own.len() > 10 && own.contains('.') && flinks.contains('.') => {
             let numbers = own.parse::<f64>().ok().zip(flinks.parse::<f64>().ok());
-            own == flinks || numbers.is_some_and(|(a, b)| a.total_cmp(&b).is_ne() && (a - b).abs() <= 1e-7 * b.abs())
+            own == flinks || numbers.is_some_and(|(a, b)| a.total_cmp(&b).is_ne() && (a - b).abs() <= 1e-12 * b.abs())
         }
         _ => own == flinks,
     }
@@ -230,8 +236,9 @@ impl Squall {
             rows.sort();
         }
 
+        let has_sums = is_query(&answer.case);
         for (own, flinks) in own.iter().zip(&flinks) {
-            if !own.iter().zip(flinks).zip(&answer.types).all(|((a, b), sql_type)| is_same(a, b, sql_type)) {
+            if !own.iter().zip(flinks).zip(&answer.types).all(|((a, b), sql_type)| is_same(a, b, sql_type, has_sums)) {
                 return Err(format!("it has {own:?}, and not {flinks:?}"));
             }
         }
@@ -320,8 +327,8 @@ mod soak {
             let lines = answers.iter().map(|answer| serde_json::to_string(answer).unwrap() + "\n");
             std::fs::write(ANSWERS, lines.collect::<String>()).unwrap();
         }
-        assert!(invalid.is_empty(), "Flink refuses {invalid:#?}");
         Squall::new().assert_agrees(&answers, true);
+        assert!(invalid.is_empty(), "Flink refuses {invalid:#?}");
     }
 
     #[test]

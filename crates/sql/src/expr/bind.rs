@@ -262,6 +262,7 @@ impl<'a> Binder<'a> {
 
     fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
         let mut tests = self.trace_all(subject.into_iter().chain(arms.iter().map(|arm| &arm.condition)))?;
+        self.widen_compared(&mut tests)?;
         self.prepare_comparison(&mut tests, span);
         let subject = subject.map(|_| tests.remove(0).0);
 
@@ -309,7 +310,17 @@ impl<'a> Binder<'a> {
             Ast::Tuple(first) => {
                 logic::row_in_list(self.bind_rows([expr].into_iter().chain(items), first.len())?, span)
             }
-            _ => logic::in_list(self.bind_tested(expr, items)?, span),
+            _ => {
+                let mut all = vec![self.bind_traced(expr)?];
+                all.extend(self.trace_all(items)?);
+                self.convert_listed(&mut all)?;
+                if all[0].0.ty == Type::Float
+                    && let Some(result) = self.call_in_dialect("IN", &all, span)?
+                {
+                    return Ok(result);
+                }
+                logic::in_list(self.compared(expr, all)?, span)
+            }
         }
     }
 
@@ -321,6 +332,12 @@ impl<'a> Binder<'a> {
     ) -> Result<Vec<Operand>, SqlError> {
         let mut all = vec![self.bind_traced(expr)?];
         all.extend(self.trace_all(others)?);
+        self.widen_compared(&mut all)?;
+        self.compared(expr, all)
+    }
+
+    /// Prepares the comparison of the first operand, which is `expr`, with the others.
+    fn compared(&mut self, expr: &Ast, mut all: Vec<Traced>) -> Result<Vec<Operand>, SqlError> {
         self.prepare_comparison(&mut all, expr.span());
 
         let tested = all.remove(0);
@@ -376,6 +393,34 @@ impl<'a> Binder<'a> {
         logic::quantified(self.bind(left)?, comparison, nested::as_list(self.bind_traced(right)?), any, span)
     }
 
+    /// Compiles the cast `expr`, whose operand `inner` is already bound.
+    pub(super) fn convert(
+        &mut self,
+        expr: &Ast,
+        inner: &Ast,
+        mut traced: Traced,
+        kind: &CastKind,
+        data_type: &ast::DataType,
+    ) -> Bound {
+        if let Some(result) = self.cast_in_dialect(kind, &traced, data_type)? {
+            return Ok(result);
+        }
+
+        let lenient = *kind == CastKind::TryCast;
+        let to = cast::type_of(data_type).unwrap_or(Type::Json);
+        if to == Type::Text {
+            self.check_text(inner, traced.0.ty);
+            traced = self.marked("a cast to text", traced, expr.span());
+        } else if to == Type::Json && matches!(traced.1, Origin::Marked(_)) {
+            self.next_origin = traced.1.clone();
+        } else if to == Type::Json && !lenient {
+            self.next_origin = json_null::parsed(&traced.0);
+        }
+
+        let is_scalar = to != Type::Json && to.item().is_none();
+        self.cast(expr, members::adapt(traced, if is_scalar { Type::Text } else { to })?, data_type, lenient)
+    }
+
     fn conversion(&mut self, expr: &Ast, span: Span) -> Bound {
         match expr {
             Ast::Cast {
@@ -391,27 +436,15 @@ impl<'a> Binder<'a> {
 
                 // A literal would lose digits as a float.
                 let keeps_digits = cast::is_decimal(data_type) && !self.env.is_flink();
-                let mut traced = match literal::digits(inner).filter(|_| keeps_digits) {
+                let traced = match literal::digits(inner).filter(|_| keeps_digits) {
                     Some(digits) => (Operand::constant(digits, Type::Unknown, inner.span()), Origin::Other),
-                    None => self.bind_traced(inner)?,
+                    None => match self.bind_through_text(kind, inner, data_type)? {
+                        Some(traced) => traced,
+                        None => self.bind_traced(inner)?,
+                    },
                 };
 
-                if let Some(result) = self.cast_in_dialect(kind, &traced, data_type)? {
-                    return Ok(result);
-                }
-
-                let to = cast::type_of(data_type).unwrap_or(Type::Json);
-                if to == Type::Text {
-                    self.check_text(inner, traced.0.ty);
-                    traced = self.marked("a cast to text", traced, span);
-                } else if to == Type::Json && matches!(traced.1, Origin::Marked(_)) {
-                    self.next_origin = traced.1.clone();
-                } else if to == Type::Json && !lenient {
-                    self.next_origin = json_null::parsed(&traced.0);
-                }
-
-                let is_scalar = to != Type::Json && to.item().is_none();
-                self.cast(expr, members::adapt(traced, if is_scalar { Type::Text } else { to })?, data_type, lenient)
+                self.convert(expr, inner, traced, kind, data_type)
             }
             Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
                 self.narrow_time_literal(data_type, &value.to_string());

@@ -164,7 +164,10 @@ impl Binder<'_> {
         let mut args = self.trace_all(written.iter().copied())?;
 
         match (name, args.len()) {
-            ("nullif", _) => self.choice(name, args, span, |args| logic::nullif(untraced(args), span)),
+            ("nullif", _) => match self.nullif_in_dialect(&args, span)? {
+                Some(result) => Ok(result),
+                None => self.choice(name, args, span, |args| logic::nullif(untraced(args), span)),
+            },
             ("if", 3) => {
                 let condition = vec![args.remove(0).0];
                 self.choice(name, args, span, |results| logic::case(None, condition, untraced(results), span))

@@ -2,13 +2,13 @@
 
 use sqlparser::ast::{self, CastKind, Expr as Ast};
 use sqlparser::tokenizer::Span;
-use squall_types::{DataType, Shape};
+use squall_types::{DataType, Shape, Value};
 
 use super::bind::{Binder, Origin};
 use super::json_null::Traced;
 use super::node::{Bound, Operand};
 use super::types::Type;
-use super::{literal, members, nested};
+use super::{literal, logic, members, nested};
 use crate::SqlError;
 use crate::functions::flink::types::{Kind, Narrow, Typed};
 use crate::functions::flink::{self, Call, table};
@@ -78,6 +78,83 @@ impl Binder<'_> {
         }
     }
 
+    /// Casts the numbers in the list of `IN` to the type of the tested one, which is first. Flink does so even if that
+    /// changes their values.
+    pub(super) fn convert_listed(&self, operands: &mut [Traced]) -> Result<(), SqlError> {
+        let number = |operand: &Traced| typed(operand).kind().filter(|kind| kind.is_number());
+        let Some((tested, items)) = operands.split_first_mut().filter(|_| self.env.is_flink()) else { return Ok(()) };
+        let Some(to) = number(tested) else { return Ok(()) };
+
+        for item in items {
+            let is_alike = matches!((number(item), to), (None, _) | (Some(Kind::Decimal(..)), Kind::Decimal(..)));
+            if !is_alike && let Some(converted) = flink::cast::cast(&typed(item), None, to, false)? {
+                *item = (converted.operand, Origin::Narrow(converted.narrow));
+            }
+        }
+        Ok(())
+    }
+
+    /// Converts numbers that are compared with a `FLOAT` to their common type, because its text is not its value.
+    pub(super) fn widen_compared(&self, operands: &mut [Traced]) -> Result<(), SqlError> {
+        if !self.env.is_flink() || operands.iter().all(|operand| typed(operand).kind() != Some(Kind::Real)) {
+            return Ok(());
+        }
+
+        let mut values = Vec::from_iter(operands.iter().map(typed));
+        flink::cast::to_common(&mut values, Kind::common)?;
+        for (operand, value) in operands.iter_mut().zip(values) {
+            operand.0 = value.operand;
+        }
+        Ok(())
+    }
+
+    /// Compiles `nullif` of two numbers, whose result has the type of the first.
+    pub(super) fn nullif_in_dialect(&mut self, args: &[Traced], span: Span) -> Result<Option<Operand>, SqlError> {
+        let is_number = |operand: &Traced| typed(operand).kind().is_some_and(Kind::is_number);
+        let [value, other] = args else { return Ok(None) };
+        if !self.env.is_flink() || !is_number(value) || !is_number(other) {
+            return Ok(None);
+        }
+
+        let is_equal = match self.call_in_dialect("=", args, span)? {
+            Some(is_equal) => is_equal,
+            None => logic::in_list(vec![value.0.clone(), other.0.clone()], span)?,
+        };
+        let null = Operand::constant(Value::Null, value.0.ty, span);
+        let operand = logic::case(None, vec![is_equal], vec![null, value.0.clone()], span)?;
+        Ok(Some(self.finish(Typed { operand, narrow: value.1.narrow() })))
+    }
+
+    /// Binds the operand of a `CAST` to a number. If that is the text of another number, Flink skips the text.
+    ///
+    /// Returns `None` for any other cast.
+    pub(super) fn bind_through_text(
+        &mut self,
+        kind: &CastKind,
+        mut operand: &Ast,
+        to: &ast::DataType,
+    ) -> Result<Option<Traced>, SqlError> {
+        while let Ast::Nested(inner) = operand {
+            operand = inner;
+        }
+        let Ast::Cast { kind: CastKind::Cast, expr: inner, data_type, format: None } = operand else {
+            return Ok(None);
+        };
+        let is_to_number = *kind == CastKind::Cast && Kind::named(to).is_some_and(Kind::is_number);
+        if !self.env.is_flink() || !is_to_number || Kind::named(data_type) != Some(Kind::TEXT) {
+            return Ok(None);
+        }
+
+        let value = self.bind_traced(inner)?;
+        if typed(&value).kind().is_some_and(Kind::is_number) {
+            return Ok(Some(value));
+        }
+
+        let text = self.convert(operand, inner, value, &CastKind::Cast, data_type)?;
+        self.next_origin = Origin::Other;
+        Ok(Some((text, Origin::Other)))
+    }
+
     /// Compiles a number, if the expression is one and the dialect is Flink's.
     pub(super) fn literal_in_dialect(&mut self, expr: &Ast, span: Span) -> Option<Operand> {
         let digits = literal::digits(expr).filter(|_| self.env.is_flink() && !matches!(expr, Ast::Nested(_)))?;
@@ -132,6 +209,16 @@ impl Binder<'_> {
         }
         if let Some(zone) = &self.env.functions.zone {
             zone.unify(&mut values);
+        }
+
+        // `IF` has the precision of its first timestamp.
+        if let [first, second] = &mut values[..]
+            && let (Some(to @ Kind::Time(Narrow::Local(_))), Some(Kind::Time(Narrow::Local(_)))) =
+                (first.kind(), second.kind())
+            && operator == "if"
+            && let Some(converted) = flink::cast::cast(second, None, to, false)?
+        {
+            *second = converted;
         }
 
         let is_case = operator.eq_ignore_ascii_case("case") || operator == "if";

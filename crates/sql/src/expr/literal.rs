@@ -10,6 +10,29 @@ use super::node::{Operand, unsupported};
 use super::types::Type;
 use crate::SqlError;
 
+/// Names the unit of each field in a text such as `1 02:03`. Returns `None` unless it has those from `first` to `last`.
+fn with_units(text: &str, first: &DateTimeField, last: &DateTimeField) -> Option<String> {
+    use DateTimeField::{Day, Hour, Minute, Month, Second, Year};
+
+    let all: &[DateTimeField] = if *first == Year { &[Year, Month] } else { &[Day, Hour, Minute, Second] };
+    let position = |unit| all.iter().position(|known| known == unit);
+    let units = all.get(position(first)?..=position(last)?)?;
+
+    let text = text.trim();
+    let (sign, unsigned) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let fields = Vec::from_iter(unsigned.split(if *first == Year { &['-'][..] } else { &[' ', ':'] }));
+    if fields.len() != units.len() {
+        return None;
+    }
+
+    let mut named = Vec::new();
+    for (field, unit) in fields.into_iter().zip(units) {
+        let is_valid = field.bytes().all(|byte| byte.is_ascii_digit() || (byte == b'.' && *unit == Second));
+        named.push((is_valid && !field.is_empty()).then(|| format!("{sign}{field} {unit}"))?);
+    }
+    Some(named.join(" "))
+}
+
 impl Binder<'_> {
     pub(super) fn literal(&self, literal: &ast::ValueWithSpan) -> Result<Operand, SqlError> {
         let span = literal.span;
@@ -39,24 +62,20 @@ impl Binder<'_> {
         }
     }
 
-    /// Compiles `INTERVAL '1 hour 30 minutes'` and `INTERVAL '90' MINUTE`.
+    /// Compiles `INTERVAL '1 hour 30 minutes'`, `INTERVAL '90' MINUTE` and `INTERVAL '1:30' HOUR TO MINUTE`.
     pub(super) fn interval(&self, interval: &ast::Interval) -> Result<Operand, SqlError> {
         let span = interval.value.span();
         let help = "write the units inside the quotes, as in INTERVAL '90 minutes', and multiply to scale it";
         let refuse = || unsupported("this form of INTERVAL", span).help(help);
-        let ast::Interval {
-            value,
-            leading_field,
-            leading_precision,
-            last_field: None,
-            fractional_seconds_precision: None,
-        } = interval
-        else {
-            return Err(refuse());
-        };
+        let ast::Interval { value, leading_field, leading_precision, last_field, fractional_seconds_precision } =
+            interval;
         let ast::Expr::Value(literal) = &**value else { return Err(refuse()) };
         let amount = self.literal(literal)?.node.eval(&[]).map_err(|error| error.at(span))?.to_string();
+        if let (Some(first), Some(last)) = (leading_field, last_field) {
+            return cast::interval_literal(&with_units(&amount, first, last).ok_or_else(refuse)?, span);
+        }
         let text = match leading_field {
+            _ if fractional_seconds_precision.is_some() => return Err(refuse()),
             None => amount,
             // PostgreSQL drops the fraction of any other unit.
             Some(unit @ (DateTimeField::Second | DateTimeField::Seconds))

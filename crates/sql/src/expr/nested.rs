@@ -12,6 +12,7 @@ use super::json_null::{Traced, untraced};
 use super::node::{Bound, Operand};
 use super::types::{Type, common_json};
 use crate::error::excerpt;
+use crate::functions::flink::types::Narrow;
 use crate::{EvalError, SqlError, functions};
 
 /// The functions that build a record or a map.
@@ -99,6 +100,9 @@ impl Binder<'_> {
 
         let first = args.first()?.1.nested()?;
         if name == "cardinality" {
+            if self.env.is_flink() {
+                self.next_origin = Origin::Narrow(Narrow::INT);
+            }
             return self.call("json_length", untraced(args.to_vec()), span).ok();
         }
 

@@ -75,6 +75,10 @@ fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
             let is_literal = matches!(&**pattern, Ast::Value(_));
             return (!is_literal || pattern.to_string().contains('\\')).then_some("a backslash is not an escape");
         }
+        Ast::In { target: ast::InTarget::List(items), .. } => {
+            return (!items.iter().all(is_text_or_int))
+                .then_some("listed numbers are cast to the type of the tested one");
+        }
         Ast::Function(function) => function_name(function).filter(|name| env.functions.get(name).is_none())?,
         Ast::BinaryOp { op, .. } => op.to_string(),
         Ast::Ceil { field, .. } => if is_plain(field) { "ceil" } else { "CEIL" }.to_owned(),
@@ -88,6 +92,14 @@ fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
 
     let aggregate = AGGREGATES.iter().find(|(names, _)| names.contains(&name.as_str()));
     aggregate.map(|(_, difference)| *difference).or_else(|| Some(table::find(&name)?.difference))
+}
+
+fn is_text_or_int(expr: &Ast) -> bool {
+    match expr {
+        Ast::UnaryOp { expr, .. } => is_text_or_int(expr),
+        Ast::Value(value) => !matches!(&value.value, ast::Value::Number(digits, _) if digits.contains('.')),
+        _ => false,
+    }
 }
 
 fn cast_difference(to: Kind) -> &'static str {
@@ -158,9 +170,8 @@ impl ast::VisitorMut for Rewriter<'_> {
             self.refusal = Some(SqlError::new("Flink's CEIL of a CEIL is not supported", expr.span()).help(help));
             return ControlFlow::Break(());
         }
-        // Only comparisons convert between an instant and a local time.
+        // Only comparisons have Flink's rules for floats, and convert between an instant and a local time.
         if let Ast::Between { expr: value, negated, low, high } = &*expr
-            && self.env.functions.zone.is_some()
             && value.to_string().len() <= MAX_AVERAGED_BYTES
         {
             let template = if *negated { "(c0 < c1 OR c0 > c2)" } else { "(c0 >= c1 AND c0 <= c2)" };
@@ -174,6 +185,7 @@ impl ast::VisitorMut for Rewriter<'_> {
             "json_value" => {
                 (json_value(function), "write JSON_VALUE(doc, path [RETURNING type] [... ON EMPTY] [... ON ERROR])")
             }
+            "lag" if arguments(function).len() == 3 => (lag_with_default(function), "use COALESCE for the default"),
             "str_to_map" => (with_separators(function), "pass the text, and both separators or none"),
             name if JSON_AGGREGATES.contains(&name) => (None, "build the text with LISTAGG and JSON_STRING"),
             _ => return ControlFlow::Continue(()),
@@ -207,6 +219,15 @@ fn average(function: &ast::Function) -> Option<Ast> {
     };
 
     instantiate(&format!("\"{AVG}\"(c0, c1)"), &[&renamed("sum"), &renamed("count")], function.span())
+}
+
+/// Flink also gives the default if the earlier row exists, and its value is NULL.
+fn lag_with_default(function: &ast::Function) -> Option<Ast> {
+    let mut plain = function.clone();
+    let ast::FunctionArguments::List(list) = &mut plain.args else { return None };
+    let FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(default)) = list.args.pop()? else { return None };
+
+    instantiate("coalesce(c0, c1)", &[&Ast::Function(plain), &default], function.span())
 }
 
 fn arguments(function: &ast::Function) -> &[FunctionArg] {

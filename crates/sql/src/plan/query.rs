@@ -13,6 +13,7 @@ use super::predicate::template;
 use super::relation::{defined_name, is_loose_match, refers_to};
 use super::{calls, rules};
 use crate::expr::types::common_type;
+use crate::functions::flink::{self, types::Narrow};
 use crate::{Environment, SqlError};
 
 /// Returns the position of the result that an `ORDER BY` or `DISTINCT ON` key names, if it names one.
@@ -200,6 +201,13 @@ impl Planner<'_> {
     }
 }
 
+/// Returns the decimal that holds one of Flink's smaller ints, if that is combined with a decimal.
+fn sized(own: DataType, narrow: Narrow, other: DataType) -> DataType {
+    let (DataType::Int, Narrow::Bits(bits), DataType::Decimal { .. }) = (own, narrow, other) else { return own };
+    let digits = flink::types::Kind::Int(bits).digits();
+    digits.and_then(|(precision, scale)| DataType::decimal(precision, scale)).unwrap_or(own)
+}
+
 /// Widens a column so that it can also hold values of the type `found`.
 pub(super) fn widen(
     column: &mut Column,
@@ -208,6 +216,12 @@ pub(super) fn widen(
     source: &Output,
     context: &str,
 ) -> Result<(), SqlError> {
+    let mut found = found;
+    if !output.untyped && !source.untyped {
+        column.data_type = sized(column.data_type, output.narrow, found);
+        found = sized(found, source.narrow, column.data_type);
+    }
+
     output.sums = output.sums.max(source.sums);
     output.narrow = match (output.untyped, source.untyped) {
         (_, true) => output.narrow,

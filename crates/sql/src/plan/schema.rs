@@ -60,6 +60,11 @@ impl StreamSchema {
         Self { columns, ..Self::default() }
     }
 
+    /// Returns `true` if a column holds the last instant of each row's window.
+    pub fn is_window_time(&self, column: usize) -> bool {
+        self.window.contains(&(column, 0))
+    }
+
     /// Returns whether a timestamp column holds instants, if a declared type or its expression tells that.
     #[doc(hidden)]
     pub fn has_zone(&self, column: usize) -> Option<bool> {

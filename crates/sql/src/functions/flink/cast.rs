@@ -17,6 +17,9 @@ use crate::{EvalError, SqlError};
 /// The longest text of a decimal, and its largest exponent. They bound the cost of rounding.
 const MAX_DECIMAL_TEXT: usize = 1_000;
 
+/// The white space that may surround a decimal.
+const SPACES: [char; 3] = [' ', '\t', '\n'];
+
 type Conversion = Box<dyn Fn(&Value) -> Eval<Value> + Send + Sync>;
 
 /// Compiles a literal. One with a point is a decimal, and one with an exponent a double.
@@ -76,8 +79,10 @@ pub(crate) fn cast(
     };
 
     let rounds_text = matches!((from, to), (Some(Kind::Text { .. }), Kind::Decimal(..)));
+    let reads_date = matches!((from, to), (Some(Kind::Text { .. }), Kind::Date));
     let operand = operand.map(to.ty(), move |value| match convert(value) {
         Ok(rounded) if rounds_text => number::unless_overflowed(rounded),
+        Err(_) if reads_date && value.as_str().is_some_and(time::is_in_year_zero) => Err(time::year_zero()),
         Err(_) if lenient => Ok(Value::Null),
         result => result,
     });
@@ -115,6 +120,11 @@ fn convert(value: &Value, from: Kind, to: Kind) -> Eval<Value> {
         (Kind::Time(Narrow::Instant(_)), Kind::Date) => Value::Timestamp(calendar::midnight(Time::read(&(), value)?)),
         // Flink rounds towards 1970.
         (_, Kind::Date) => Timestamp::from_micros(time::millis(value)? * 1_000 / DAY * DAY).into(),
+        // A value can have more places than its type, and Flink compares only the types.
+        (
+            Kind::Time(Narrow::Local(own) | Narrow::Instant(own)),
+            Kind::Time(Narrow::Local(new) | Narrow::Instant(new)),
+        ) if own <= new => value.clone(),
         (_, Kind::Time(Narrow::Local(places @ ..3) | Narrow::Instant(places @ ..3))) => {
             let unit = 10_i64.pow(3 - u32::from(places));
             Timestamp::from_millis(time::millis(value)? / unit * unit).into()
@@ -159,8 +169,8 @@ fn parse_int(text: &str) -> Option<i64> {
 
 /// A number with too many whole digits is an error, unless it gets them by rounding.
 fn parse_decimal(text: &str, precision: u8, scale: u8) -> Option<Value> {
-    let text = text.trim_matches([' ', '\t', '\n']);
-    let text = if precision <= 18 && text.len() <= 18 { without_last_letter(text) } else { text };
+    let short = if precision <= 18 && text.len() <= 18 { Some(short_decimal(text)?) } else { None };
+    let text = short.as_deref().unwrap_or(text.trim_matches(SPACES));
     let is_plain = |digits: &&str| digits.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     let digits = float_digits(text).filter(is_plain).filter(|digits| digits.len() <= MAX_DECIMAL_TEXT)?;
 
@@ -173,14 +183,28 @@ fn parse_decimal(text: &str, precision: u8, scale: u8) -> Option<Value> {
     fits.then(|| fit(&number, precision, scale))
 }
 
-/// Flink's parser of short decimals does not check the last byte.
-fn without_last_letter(text: &str) -> &str {
-    match text.strip_suffix(|last: char| last.is_ascii() && !last.is_ascii_digit() && last != '.') {
-        Some("" | ".") if !matches!(text, "+" | "-") => "0",
-        None if text == "." => "0",
-        Some(number) if !number.contains(['e', 'E']) && !number.ends_with(char::is_alphabetic) => number,
-        _ => text,
+/// Rewrites a short decimal in the usual form. Flink's parser takes missing digits for 0, and skips any one byte after
+/// the number.
+fn short_decimal(text: &str) -> Option<String> {
+    let (sign, digits, mut rest) = leading_number(text.trim_start_matches(SPACES), true)?;
+    let mut number = format!("{sign}0{digits}");
+
+    if let Some(exponent) = rest.strip_prefix(['e', 'E']).filter(|exponent| !exponent.is_empty()) {
+        let (sign, digits, after) = leading_number(exponent, false)?;
+        number += &format!("e{sign}0{digits}");
+        rest = after;
     }
+
+    let is_complete = rest.is_empty() || rest.get(1..).is_some_and(|end| end.trim_matches(SPACES).is_empty());
+    is_complete.then_some(number)
+}
+
+/// Splits a text into a sign, the digits after it and the rest. Returns `None` if nothing follows the sign.
+fn leading_number(text: &str, has_point: bool) -> Option<(&str, &str, &str)> {
+    let (sign, unsigned) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let rest = unsigned.trim_start_matches(|letter: char| letter.is_ascii_digit() || (has_point && letter == '.'));
+
+    (!unsigned.is_empty()).then(|| (sign, &unsigned[..unsigned.len() - rest.len()], rest))
 }
 
 fn sized(text: &str, least: usize, most: usize) -> Eval<Value> {
@@ -256,7 +280,7 @@ fn write(value: &Value, kind: Kind) -> Eval<CompactString> {
         Kind::Double => float_text(&format_compact!("{:e}", double(value, kind)?)),
         Kind::Decimal(_, scale) => format_compact!("{:.1$}", Exact::read(&(), value)?, usize::from(scale)),
         Kind::Text { .. } => Text::read(&(), value)?.into(),
-        Kind::Bytes => String::from_utf8_lossy(Bytes::read(&(), value)?).into(),
+        Kind::Bytes => super::text::of_utf8(Bytes::read(&(), value)?).into(),
         Kind::Date => calendar::format(Time::read(&(), value)?, false)?[..10].into(),
         Kind::Time(narrow) => {
             let at = Time::read(&(), value)?;

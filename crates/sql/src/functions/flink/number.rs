@@ -211,13 +211,12 @@ pub(super) fn arithmetic(call: &Call<'_>) -> Compiled {
             Ok(Value::Int(wrap(operation.of_ints(Int::read(&(), a)?, Int::read(&(), b)?)?, bits)))
         }
         (Kind::Int(_), ..) => {
-            let remainder = operation.of_decimals(Exact::read(&(), a)?, Exact::read(&(), b)?, 19, 0)?;
-            Ok(Value::Int(Exact::read(&(), &remainder)?.digits() as i64))
+            // Flink keeps 64 bits of the decimal.
+            Ok(Value::Int(operation.of_ints(Exact::read(&(), a)?.truncate(0).digits() as i64, Int::read(&(), b)?)?))
         }
         (Kind::Decimal(precision, scale), ..) => {
             operation.of_decimals(Exact::read(&(), a)?, Exact::read(&(), b)?, precision, scale)
         }
-        (Kind::Real, _, Kind::Double) => Ok(real(operation.of_doubles(double(a, left)?, double(b, right)?) as f32)),
         // A double has more than twice the digits, so rounding its result again gives that of floats.
         (Kind::Real, ..) => Ok(real(operation.of_doubles(double(a, result)?, double(b, result)?) as f32)),
         _ => Ok(Value::Float(operation.of_doubles(double(a, left)?, double(b, right)?))),
@@ -336,6 +335,33 @@ pub(super) fn compare(call: &Call<'_>) -> Compiled {
         let b = positive_nan(double(b, kinds[1])?);
         Ok(Value::Bool(holds(if is_total { Some(a.total_cmp(&b)) } else { a.partial_cmp(&b) })))
     })))
+}
+
+/// Compiles `IN` for floats of one type. Flink looks a list of constants up in a set, where 0 and -0 differ.
+pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
+    let is_float = |arg: &Typed| arg.operand.ty == Type::Float;
+    if !call.args.iter().all(is_float) {
+        return Ok(None);
+    }
+    let is_set = call.args.len() > 2 && call.args[1..].iter().all(|item| item.operand.is_constant());
+
+    let operand = combine(call.operands(), Type::Bool, call.span, |nodes| {
+        Node::call(move |row| {
+            let Some(tested) = nodes[0].get(row)?.as_f64() else { return Ok(Value::Null) };
+            let mut result = Value::Bool(false);
+
+            for node in &nodes[1..] {
+                match node.get(row)?.as_f64() {
+                    Some(item) if is_set && item.total_cmp(&tested).is_ne() => {}
+                    Some(item) if item.partial_cmp(&tested).is_some_and(Ordering::is_eq) => return Ok(true.into()),
+                    Some(_) => {}
+                    None => result = Value::Null,
+                }
+            }
+            Ok(result)
+        })
+    });
+    Ok(Some(operand.into()))
 }
 
 /// Compiles `greatest` and `least`, which are NULL if any argument is.

@@ -56,6 +56,7 @@ const TABLE: &[Entry] = &[
     typed(&["/"], number::arithmetic, "a double divided by 0 is infinite, and a decimal has a fixed scale"),
     typed(&["%", "mod"], number::arithmetic, ""),
     typed(&["=", "<>", "<", "<=", ">", ">="], number::compare, ""),
+    typed(&["IN"], number::is_listed, ""),
     typed(&["abs", "sign"], number::signed, ""),
     typed(&["ceil", "ceiling", "floor"], number::whole, "an int stays an int"),
     typed(&["round"], number::round, "a half is rounded away from zero, and an int stays an int"),

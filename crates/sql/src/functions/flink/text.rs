@@ -53,7 +53,9 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("to_base64", Text, |s: Text| BASE64.encode(s)),
     builtin!("to_base64", Text, |data: Bytes| BASE64.encode(data)),
     builtin!("from_base64", Text, |s: Text| {
-        String::from_utf8_lossy(&BASE64.decode(s).map_err(|_| EvalError::invalid("Base64", s))?).into_owned()
+        // Flink keeps invalid bytes in the text, and each function treats them in its own way.
+        let bytes = BASE64.decode(s).map_err(|_| EvalError::invalid("Base64", s))?;
+        String::from_utf8(bytes).map_err(|_| invalid_in_flink("Base64 whose bytes are not UTF-8"))?
     }),
     test("is_digit", |args| with_nulls(args, |nodes, row| is(nodes, row, |s| s.bytes().all(|it| it.is_ascii_digit())))),
     test("is_alpha", |args| with_nulls(args, |nodes, row| is(nodes, row, |s| s.chars().all(char::is_alphabetic)))),
@@ -129,6 +131,26 @@ fn of_units(units: impl Iterator<Item = u16>) -> String {
     char::decode_utf16(units).map(|letter| letter.unwrap_or('?')).collect()
 }
 
+/// Replaces invalid bytes as Java does. Unlike Rust, it takes an encoded surrogate for one error.
+pub(super) fn of_utf8(mut bytes: &[u8]) -> String {
+    let mut text = String::new();
+
+    while let Some(chunk) = bytes.utf8_chunks().next() {
+        text.push_str(chunk.valid());
+        bytes = &bytes[chunk.valid().len()..];
+
+        let invalid = match bytes {
+            [] => break,
+            [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
+            [0xed, 0xa0..=0xbf, ..] => 2,
+            _ => chunk.invalid().len(),
+        };
+        text.push(char::REPLACEMENT_CHARACTER);
+        bytes = &bytes[invalid..];
+    }
+    text
+}
+
 fn pad(text: &str, width: i64, fill: &str, is_left: bool) -> Eval<Option<String>> {
     let Some(width) = usize::try_from(width).ok().filter(|_| !fill.is_empty()) else { return Ok(None) };
     check_size(width)?;
@@ -197,7 +219,7 @@ fn url_decode(text: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let is_valid = text.split('%').skip(1).all(is_escape);
 
-    is_valid.then(|| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned())
+    is_valid.then(|| of_utf8(&Vec::from_iter(percent_decode_str(&text.replace('+', " ")))))
 }
 
 /// Compiles `parse_url`, which reads only the protocols that Java has.
@@ -208,9 +230,9 @@ pub(super) fn parse_url(call: &Call<'_>) -> super::Compiled {
     let Some(url) = operands.first_mut().filter(|url| url.ty == Type::Text) else { return Ok(None) };
 
     *url = url.clone().map(Type::Text, |url| {
-        let (protocol, _) = url.as_str().and_then(|text| text.split_once(':')).unwrap_or_default();
-        let is_known = PROTOCOLS.iter().any(|known| known.eq_ignore_ascii_case(protocol));
-        Ok(if is_known { url.clone() } else { Value::Null })
+        let (protocol, rest) = url.as_str().and_then(|text| text.split_once(':')).unwrap_or_default();
+        let known = PROTOCOLS.iter().find(|known| known.eq_ignore_ascii_case(protocol));
+        known.map(|protocol| format!("{protocol}:{rest}")).into_value()
     });
     Ok(Some(crate::functions::call(call.name, operands, call.span)?.into()))
 }

@@ -8,7 +8,6 @@ use super::number::{big, double, shortest, wrap};
 use super::pattern::{Fields, LenientReader, LenientWriter, Reader, Writer};
 use super::types::{Kind, Narrow, Typed};
 use super::{Call, Compiled as Result, invalid_in_flink, strict};
-use crate::SqlError;
 use crate::expr::node::Eval;
 use crate::expr::types::Type;
 use crate::functions::calendar::{self, Cursor, DAY, HOUR, MINUTE, SECOND, Unit, Zone, civil, shift};
@@ -16,6 +15,7 @@ use crate::functions::interval::Interval;
 use crate::functions::param::{Compile as _, Compiled, Exact, Int, Micros, Param as _, Text, Time};
 use crate::functions::time::add;
 use crate::functions::{self, Builtin};
+use crate::{EvalError, SqlError};
 
 const MILLISECOND: i64 = 1_000;
 const DEFAULT_PATTERN: &str = "yyyy-MM-dd HH:mm:ss";
@@ -32,7 +32,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("unix_timestamp", Int, |text: Text, pattern: Compiled<LenientReader>| {
         seconds(pattern.read(text).map(Fields::lenient).transpose()?)
     }),
-    builtin!("to_date", Date, |text: Text| parse_date(text)),
+    builtin!("to_date", Date, |text: Text| if is_in_year_zero(text) { Err(year_zero())? } else { parse_date(text) }),
     builtin!("to_date", Date, |text: Text, pattern: Compiled<LenientReader>| {
         calendar::midnight(
             pattern.read(text).ok_or_else(|| invalid_in_flink("a date that does not fit its pattern"))?.lenient()?,
@@ -68,6 +68,21 @@ fn read_leniently(text: &str) -> Eval<Option<Timestamp>> {
 
 /// Reads a date, whose day or month may be missing. Text after a space is ignored.
 pub(super) fn parse_date(text: &str) -> Option<Timestamp> {
+    let [year, month, day] = date_fields(text)?;
+    calendar::date(year, month, day)
+}
+
+/// Returns `true` for a date that is valid in Flink, but is before the first year of a timestamp.
+pub(super) fn is_in_year_zero(text: &str) -> bool {
+    // Both are leap years.
+    matches!(date_fields(text), Some([0, month, day]) if calendar::date(2000, month, day).is_some())
+}
+
+pub(super) fn year_zero() -> EvalError {
+    EvalError::new("timestamp out of range: the year is 0")
+}
+
+fn date_fields(text: &str) -> Option<[i64; 3]> {
     let date = text.split_once(' ').filter(|(date, _)| !date.is_empty()).map_or(text, |(date, _)| date);
 
     let mut fields = [1; 3];
@@ -75,7 +90,7 @@ pub(super) fn parse_date(text: &str) -> Option<Timestamp> {
         let mut cursor = Cursor(digits.trim());
         *field = cursor.number(1, 9).filter(|_| cursor.0.is_empty())?;
     }
-    calendar::date(fields[0], fields[1], fields[2])
+    Some(fields)
 }
 
 /// Reads `2026-1-31`, which ` 1:2:3` and a fraction may follow. The time's fields may have `digits` digits.
@@ -146,8 +161,8 @@ pub(super) fn extract(call: &Call<'_>) -> Result {
 
         Ok(Value::Int(match unit {
             Unit::Epoch => rounded / SECOND,
-            Unit::Microsecond => micros.rem_euclid(SECOND),
-            Unit::Millisecond => micros.rem_euclid(SECOND) / MILLISECOND,
+            Unit::Microsecond => time % SECOND + micros.rem_euclid(MILLISECOND),
+            Unit::Millisecond => time % SECOND / MILLISECOND,
             Unit::Second => time % MINUTE / SECOND,
             Unit::Minute => time % HOUR / MINUTE,
             Unit::Hour => time / HOUR,
@@ -168,6 +183,8 @@ pub(super) fn round(call: &Call<'_>) -> Result {
         return Ok(None);
     };
 
+    let is_date = *kind == Kind::Date;
+
     Ok(Some(strict(&call, *kind, move |[at]| {
         let rounded = millis(at)? * MILLISECOND;
         let at = match length.micros {
@@ -184,7 +201,10 @@ pub(super) fn round(call: &Call<'_>) -> Result {
         } else {
             shift(at, -(at.micros() - SUNDAY).rem_euclid(length.micros))?
         };
-        Ok(if is_floor || floor == at { floor } else { add(floor, length)? }.into())
+
+        // Flink takes the next day as the ceiling of a date, and the next quarter as that of any but a year's first.
+        let always_moves = (is_date && length.micros == DAY) || (length.months == 3 && civil(at)?.month() > 1);
+        Ok(if is_floor || (floor == at && !always_moves) { floor } else { add(floor, length)? }.into())
     })))
 }
 
@@ -214,6 +234,8 @@ pub(super) fn difference(call: &Call<'_>) -> Result {
 
     Ok(Some(strict(&call, Kind::Int(32), move |[from, to]| {
         let count = match length.months {
+            // Flink counts weeks from the seconds, which it holds in 32 bits.
+            0 if length.micros > DAY => wrap((millis(to)? - millis(from)?) / 1_000, 32) / (length.micros / SECOND),
             0 => (millis(to)? - millis(from)?) / (length.micros / MILLISECOND),
             months => whole_months(Time::read(&(), from)?, Time::read(&(), to)?)? / months,
         };
@@ -290,11 +312,20 @@ pub(super) fn from_epoch(call: &Call<'_>) -> Result {
             _ if double(number, kind)?.is_nan() => Some(0),
             _ => shortest(double(number, kind)?).ok().and_then(|number| scaled(&number, places)),
         };
-        Ok(calendar::checked(micros.and_then(|micros| micros.try_into().ok())).map_or(Value::Null, Value::Timestamp))
+        let Ok(at) = calendar::checked(micros.and_then(|micros| micros.try_into().ok())) else {
+            return Ok(Value::Null);
+        };
+
+        // Flink converts a float to nanoseconds in 64 bits.
+        if matches!(kind, Kind::Real | Kind::Double) && at.micros().checked_mul(1_000).is_none() {
+            return Err(invalid_in_flink("a float that is more than 292 years from 1970"));
+        }
+        Ok(at.into())
     })))
 }
 
 /// Converts a number of units with this many places to microseconds.
 fn scaled(number: &BigDecimal, places: i64) -> Option<i128> {
-    (number * BigDecimal::new(1.into(), places - 6)).with_scale_round(0, RoundingMode::Floor).to_i128()
+    let nanos = (number * BigDecimal::new(1.into(), places - 9)).with_scale_round(0, RoundingMode::Down);
+    Some(nanos.to_i128()?.div_euclid(1_000))
 }

@@ -5,14 +5,14 @@ use squall_types::{Timestamp, Value};
 
 use super::table::Entry;
 use super::types::{Kind, Narrow, Typed};
-use super::{Call, Compiled};
+use super::{Call, Compiled, strict};
 use crate::SqlError;
 use crate::expr::types::Type;
-use crate::functions::calendar::{SECOND, Zone};
+use crate::functions::calendar::{SECOND, Zone, shift};
 use crate::functions::param::{Compile as _, Int, Param as _, Time};
 
 /// The functions that read the date or the time of day of an instant.
-const CIVIL: [&str; 14] = [
+const CIVIL: [&str; 12] = [
     "EXTRACT",
     "year",
     "quarter",
@@ -24,8 +24,6 @@ const CIVIL: [&str; 14] = [
     "hour",
     "minute",
     "second",
-    "FLOOR",
-    "CEIL",
     "date_format",
 ];
 
@@ -106,8 +104,9 @@ impl SessionZone {
         match call.name {
             name if has_instant && CIVIL.contains(&name) => {
                 call.args = call.args.into_iter().map(|arg| self.to_local(arg)).collect();
-                Ok(entry.compile(&call)?.map(|result| self.to_instant(result)))
+                entry.compile(&call)
             }
+            "FLOOR" | "CEIL" if has_instant => self.round(entry, call),
             "from_unixtime" => self.format_seconds(entry, call),
             "unix_timestamp" => Ok(entry.compile(&call)?.map(|seconds| self.parsed_seconds(seconds))),
             "greatest" | "least" | "timestampdiff" => {
@@ -116,6 +115,21 @@ impl SessionZone {
             }
             _ => entry.compile(&call),
         }
+    }
+
+    /// Rounds an instant as a local time. Flink converts the result back with the offset of the argument, even if the
+    /// clocks change between the two.
+    fn round(&self, entry: &Entry, mut call: Call<'_>) -> Compiled {
+        let Some(instant) = call.args.pop() else { return Ok(None) };
+        call.args.push(self.to_local(instant.clone()));
+        let Some(rounded) = entry.compile(&call)? else { return Ok(None) };
+
+        let zone = self.rules.clone();
+        let result = Kind::Time(instant.narrow);
+        call.args = vec![instant, rounded];
+        Ok(Some(strict(&call, result, move |[instant, rounded]| {
+            Ok(shift(Time::read(&(), rounded)?, -zone.offset(Time::read(&(), instant)?)?)?.into())
+        })))
     }
 
     fn format_seconds(&self, entry: &Entry, mut call: Call<'_>) -> Compiled {
