@@ -18,7 +18,7 @@ use super::drift::{Drift, Watcher};
 use super::input::{Input, Origin};
 use super::pipe::{self, Pace, Sampled};
 use super::results::{Form, Results};
-use super::rewrite::{Edits, Rewritten};
+use super::rewrite::{Edits, Rewritten, SortColumn};
 use super::statement::{KeyName, Statement};
 use super::tokens::Mistake;
 use super::{chart, identifier};
@@ -114,7 +114,7 @@ pub struct AdHocQuery {
     /// The keys of `ORDER BY`, as positions among the results, the `sort_columns` and the `json_keys`.
     order: Vec<(usize, SortOrder)>,
     /// The places of the keys that are not results.
-    sort_columns: Vec<Span>,
+    sort_columns: Vec<SortColumn>,
     /// See [`Edits::columns`].
     column_names: Vec<String>,
     /// See [`Edits::json_keys`].
@@ -166,6 +166,7 @@ impl AdHocQuery {
         self.warnings = pipeline.notes.values().flat_map(squall_sql::Notes::warnings).collect();
         self.schema = pipeline.streams[&self.ids[0]].clone();
         self.resolve_order()?;
+        self.inherit_order(&pipeline);
         if !self.sort_columns.is_empty() {
             pipeline = self.check(&self.edits(true, true), false)?;
         }
@@ -174,6 +175,19 @@ impl AdHocQuery {
             self.used = self.sources.inputs.iter().map(|input| query.used_columns(&input.id)).collect();
         }
         Ok(())
+    }
+
+    /// Sorts a table that has no `ORDER BY` as its subquery does. Appended rows are shown as they come.
+    fn inherit_order(&mut self, pipeline: &Pipeline) {
+        let Some(Kind::Query { query, .. }) = pipeline.component(&self.ids[0]).map(|bolt| &bolt.kind) else { return };
+        if !self.order.is_empty() || !self.schema.is_updating() || self.statement.select_end.is_none() {
+            return;
+        }
+
+        for (name, order) in query.inherited_order() {
+            self.order.push((self.schema.columns.len() + self.sort_columns.len(), order));
+            self.sort_columns.push(SortColumn::Inherited(identifier(&name)));
+        }
     }
 
     /// Replaces each key of the order that is JSON with a sort key, which follows all `columns`.
@@ -211,7 +225,7 @@ impl AdHocQuery {
                 return Err(fail(message, "use the column's name or its position"));
             }
             self.order.push((column.unwrap_or(columns.len() + self.sort_columns.len()), key.order));
-            self.sort_columns.extend(column.is_none().then(|| key.span.clone()));
+            self.sort_columns.extend(column.is_none().then(|| SortColumn::Written(key.span.clone())));
         }
         Ok(())
     }

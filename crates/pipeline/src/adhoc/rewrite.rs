@@ -5,13 +5,21 @@ use squall_sql::physical::JSON_SORT_KEY;
 use super::statement::Statement;
 use crate::problem::Span;
 
+/// A key of the order that the query does not select.
+pub(super) enum SortColumn {
+    /// The place of an expression in `ORDER BY`.
+    Written(Span),
+    /// The name, as SQL, of a key by which a subquery sorts.
+    Inherited(String),
+}
+
 /// The changes that are made to a query, besides naming its files.
 #[derive(Default)]
 pub(super) struct Edits<'a> {
     /// A final clause to leave out.
     pub cut: Option<Span>,
-    /// The places of expressions to add to the select list.
-    pub sort_columns: &'a [Span],
+    /// The expressions to add to the select list.
+    pub sort_columns: &'a [SortColumn],
     /// Text before a `SELECT *` that reads the query as a subquery.
     pub wrapper: Option<String>,
     /// The names of all columns as SQL, including the `sort_columns`.
@@ -48,7 +56,10 @@ impl Rewritten {
         out.copy(statement, names, 0..select_end);
         for (index, column) in edits.sort_columns.iter().enumerate() {
             out.sql += ", ";
-            out.copy(statement, names, column.clone());
+            match column {
+                SortColumn::Written(span) => out.copy(statement, names, span.clone()),
+                SortColumn::Inherited(name) => out.sql += name,
+            }
             out.sql += &format!(" AS squall_sort_{index} ");
         }
         out.copy(statement, names, select_end..end);

@@ -12,13 +12,17 @@ use super::{nodes, walk};
 
 pub(super) const ORDERED: [&str; 5] = ["array_agg", "json_agg", "json_arrayagg", "jsonb_agg", "string_agg"];
 
-fn key_name(index: usize) -> String {
+pub(super) fn key_name(index: usize) -> String {
     format!("squall.order{index}")
 }
 
 /// Returns `true` for the first key of an inherited order.
 pub(super) fn is_key(key: &ast::OrderByExpr) -> bool {
-    matches!(&key.expr, ast::Expr::Identifier(name) if name.value == key_name(0))
+    is_first_key(&key.expr)
+}
+
+fn is_first_key(expr: &ast::Expr) -> bool {
+    matches!(expr, ast::Expr::Identifier(name) if name.value == key_name(0))
 }
 
 /// Sets the order of a call that depends on one and has none. Returns `false` for any other call.
@@ -46,7 +50,7 @@ impl Planner<'_> {
     ///
     /// If the `SELECT` only filters and projects, this returns the keys for its `LIMIT` and for the next query.
     pub(super) fn inherit_order(
-        &self,
+        &mut self,
         select: &mut ast::Select,
         rows: &mut Rows,
         tail: &Tail<'_>,
@@ -80,6 +84,13 @@ impl Planner<'_> {
         let passes_on = keeps_order && (self.nesting > 0 || tail.limit.is_some());
         if passes_on && tail.limit.is_some() {
             rules.note(span, &"the order before LIMIT");
+        }
+        if keeps_order && self.nesting == 0 {
+            self.inherited_order = keys.iter().map(|(_, order)| *order).collect();
+            if !walk::find(select, is_first_key).is_empty() {
+                rules.note(span, &"the order of the results");
+                is_used = true;
+            }
         }
         if !is_used && !passes_on {
             return None;

@@ -129,7 +129,17 @@ fn plan_rewritten(sql: &str, mut query: sqlparser::ast::Query, catalog: &Catalog
     };
 
     let rules = catalog.env.rules();
-    if rules.is_final() { pass(rules.for_query()) } else { rules.choose(pass, Query::align_floats) }
+    if rules.is_final() {
+        return pass(rules.for_query());
+    }
+
+    rules.choose(pass, |latest, first| {
+        latest.align_floats(first);
+        // The first revision has no such order, but selecting its keys makes the latest one apply.
+        if rules.is_revised() {
+            first.inherited_order.clone_from(&latest.inherited_order);
+        }
+    })
 }
 
 /// A planned query.
@@ -145,6 +155,7 @@ pub struct Query {
     tables: BTreeSet<String>,
     timed_by_arrival: BTreeSet<String>,
     ignores_order: bool,
+    inherited_order: Vec<frames::SortOrder>,
     has_open_windows: bool,
     explanation: String,
     removal_steps: removals::RemovalSteps,
@@ -237,6 +248,13 @@ impl Query {
     /// Returns `true` if the query ends with an `ORDER BY` that has no effect, because it cannot sort by time.
     pub fn ignores_order(&self) -> bool {
         self.ignores_order
+    }
+
+    /// Returns the keys by which a subquery sorts, if the outermost `SELECT` only filters and projects its rows.
+    ///
+    /// Each key has the name of a hidden column. Add those to the select list to sort the results in the same way.
+    pub fn inherited_order(&self) -> impl Iterator<Item = (String, frames::SortOrder)> {
+        self.inherited_order.iter().enumerate().map(|(index, order)| (inherited_order::key_name(index), *order))
     }
 
     /// Returns `true` if the query has windows over a source without an event time. They never close.

@@ -109,6 +109,8 @@ pub(super) struct Planner<'a> {
     pub nesting: usize,
     /// See [`Query::ignores_order`].
     pub ignores_order: bool,
+    /// See [`Query::inherited_order`].
+    pub inherited_order: Vec<SortOrder>,
     /// See [`Query::has_open_windows`].
     pub has_open_windows: bool,
     tokens: Vec<TokenWithSpan>,
@@ -127,6 +129,7 @@ impl<'a> Planner<'a> {
             named_queries,
             nesting: 0,
             ignores_order: false,
+            inherited_order: Vec::new(),
             has_open_windows: false,
             tokens,
             errors,
@@ -252,6 +255,7 @@ impl<'a> Planner<'a> {
             tables: self.tables.clone(),
             timed_by_arrival: self.timed_by_arrival.clone(),
             ignores_order: self.ignores_order,
+            inherited_order: self.inherited_order.clone(),
             has_open_windows: self.has_open_windows,
         })
     }
