@@ -116,7 +116,16 @@ fn a_file_moves_to_another_group(shop: &Shop) {
     site.edit("renamed.toml", "sums", "totals");
     site.run("apply renamed.toml --resume=moved").expect(0, "`totals` continues where `sums` stopped");
     shop.await_total("moved", 102);
+
+    site.run("deactivate renamed --wait").expect(0, "");
+    site.run("savepoint renamed --to renamed.savepoint").expect(0, "");
+    site.run("apply renamed.toml --from renamed.savepoint").expect(2, "already exists");
     site.run("kill renamed --wait").expect(0, "");
+    shop.sell("moved", 1);
+    site.run("apply b --from renamed.toml").expect(1, "is not a file that `squall savepoint` wrote");
+    site.run("apply b --from renamed.savepoint").expect(0, "continues");
+    shop.await_total("moved", 103);
+    site.run("kill moved --wait").expect(0, "");
 
     shop.sell("moved", 1);
     site.run("apply b --start-empty").expect(0, "1 created");

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use squall_control::edit::{Plan, SAVEPOINT_PLAN_FILE};
 use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
+use squall_runtime::checkpoint::format::Manifest;
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use tempfile::{NamedTempFile, TempPath};
 
@@ -13,7 +14,7 @@ use super::lookup::{self, Found};
 use super::refusal;
 use crate::client::package::Package;
 use crate::client::{Session, upload};
-use crate::commands::checkpoints::{LastSavepoint, PIECE_BYTES};
+use crate::commands::checkpoints::PIECE_BYTES;
 use crate::commands::pipeline::{DialectArg, is_topology_file};
 use crate::error::CliError;
 
@@ -165,8 +166,8 @@ impl File {
     }
 
     /// Makes a new pipeline start from a savepoint.
-    pub(super) fn attach_savepoint(&mut self, savepoint: LastSavepoint) -> Result<(), CliError> {
-        let saved = savepoint.manifest.key_groups();
+    pub(super) fn attach_savepoint(&mut self, path: &Path, manifest: Manifest) -> Result<(), CliError> {
+        let saved = manifest.key_groups();
         let asked = self.pipeline.key_groups();
         if saved != asked {
             return Err(CliError::Unusable {
@@ -176,20 +177,24 @@ impl File {
             });
         }
 
-        let bytes = savepoint.file.metadata().map_err(unreadable(&savepoint.file))?.len();
+        let bytes = path.metadata().map_err(unreadable(path))?.len();
 
         for number in 0..bytes.div_ceil(PIECE_BYTES) {
             let name = savepoint_attachment(number as usize);
-            let piece = Package::of_piece(&savepoint.file, number * PIECE_BYTES..(number + 1) * PIECE_BYTES)?;
+            let piece = Package::of_piece(path, number * PIECE_BYTES..(number + 1) * PIECE_BYTES)?;
             self.request.blobs.insert(name.clone(), piece.id.to_string());
             self.large.push((name, piece));
         }
 
-        let plan = savepoint.manifest.plan.unwrap_or_default().to_string();
+        let plan = manifest.plan.unwrap_or_default().to_string();
         self.request.files.insert(SAVEPOINT_PLAN_FILE.to_owned(), plan.into());
-        self.generated.push(savepoint.file);
         self.resumes = true;
         Ok(())
+    }
+
+    /// Keeps a temporary file until the pipeline has been applied.
+    pub(super) fn hold(&mut self, file: TempPath) {
+        self.generated.push(file);
     }
 
     /// Stores the files that are too large for the request. The masters delete those that no pipeline comes to use.

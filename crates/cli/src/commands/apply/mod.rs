@@ -63,6 +63,9 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "KILLED", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     #[arg(conflicts_with = "start_empty")]
     resume: Option<String>,
+    /// Start a new pipeline with the state and source positions in this savepoint
+    #[arg(long, value_name = "SAVEPOINT", conflicts_with_all = ["resume", "start_empty"])]
+    from: Option<PathBuf>,
     #[command(flatten)]
     empty_start: EmptyStartArgs,
     /// Folder on the workers against which relative data paths are resolved [default: the current folder]
@@ -177,6 +180,9 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
 
     if let Some(from) = &args.resume {
         Box::pin(resume::attach(session, &mut files, from)).await?;
+    }
+    if let Some(savepoint) = &args.from {
+        resume::attach_file(session, &mut files, savepoint).await?;
     }
 
     let mut changes = Vec::new();

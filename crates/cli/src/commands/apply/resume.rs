@@ -1,7 +1,10 @@
-//! The option `--resume`, which starts new pipelines from the checkpoints of killed ones.
+//! The options `--resume` and `--from`, which start new pipelines from killed ones or from a savepoint.
+
+use std::path::Path;
 
 use squall_proto::v1;
 use squall_proto::v1::pipeline_change::{Action, Edit};
+use squall_runtime::checkpoint::format::SavepointReader;
 
 use super::files::File;
 use super::refusal;
@@ -41,7 +44,8 @@ pub(super) async fn attach(session: &mut Session, files: &mut [File], from: &str
                 utc(savepoint.manifest.taken_at_ms)
             )]);
         }
-        file.attach_savepoint(savepoint)?;
+        file.attach_savepoint(&savepoint.file, savepoint.manifest)?;
+        file.hold(savepoint.file);
     }
 
     if missing.is_empty() {
@@ -56,12 +60,33 @@ pub(super) async fn attach(session: &mut Session, files: &mut [File], from: &str
     Ok(())
 }
 
+/// Adds a savepoint from a file to the one pipeline, which must be new.
+pub(super) async fn attach_file(session: &mut Session, files: &mut [File], savepoint: &Path) -> Result<(), CliError> {
+    let [file] = files else {
+        let cause = format!("--from applies to one pipeline, but {} files were found", files.len());
+        return Err(refusal(cause, "name only that pipeline's file"));
+    };
+    // The file is read again when it is uploaded.
+    if savepoint.metadata().is_ok_and(|found| !found.is_file()) {
+        let cause = format!("savepoint {} is not a regular file", savepoint.display());
+        return Err(refusal(cause, "name the file that `squall savepoint` has written"));
+    }
+    let manifest = SavepointReader::open(savepoint)?.verify()?;
+
+    let name = &file.name;
+    if session.topologies().await?.iter().any(|topology| topology.name == *name) {
+        let next = format!("to keep its state, remove --from; to replace it, run `squall kill {name} --wait` first");
+        return Err(refusal(format!("{name} already exists, so it cannot start from a savepoint"), &next));
+    }
+    file.attach_savepoint(savepoint, manifest)
+}
+
 /// Fails if the masters would create a pipeline without its savepoint, as those of release 0.4 do.
 pub(super) fn check_planned(file: &File, change: &v1::PipelineChange) -> Result<(), CliError> {
     if file.resumes && change.action() == Action::Create && change.edit() == Edit::Unspecified {
         let next =
             "upgrade the masters, or use `squall savepoint NAME --killed` and `squall submit FILE --from SAVEPOINT`";
-        return Err(refusal("the masters' release does not support --resume".to_owned(), next));
+        return Err(refusal("the masters' release does not support --resume or --from".to_owned(), next));
     }
     Ok(())
 }

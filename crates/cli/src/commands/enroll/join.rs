@@ -60,8 +60,8 @@ pub fn join(args: &JoinArgs, output: Output) -> Result<ExitCode, CliError> {
 
 async fn set_up(folder: &Folder, args: &JoinArgs) -> Result<(), CliError> {
     let text = args.token_file.as_deref().map_or_else(|| prompt::read_secret("join token"), file::read_text)?;
-    let token = JoinSecret::parse(&text)
-        .ok_or_else(|| unusable("the input is not a whole join token", "create one with `squall nodes add`"))?;
+    let next = "create one with `squall nodes add`, and pass it on standard input or with --token-file";
+    let token = JoinSecret::parse(&text).ok_or_else(|| unusable("the input is not a whole join token", next))?;
 
     // The token is sent only to a master that the pinned authority vouches for.
     let mut stranger = Client::of_node(vec![args.master.clone()], certs::Client::unverified());

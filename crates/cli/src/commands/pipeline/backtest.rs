@@ -21,7 +21,7 @@ use crate::output::{Table, View, show, write_stderr};
 pub struct BacktestArgs {
     #[command(flatten)]
     file: FileArgs,
-    /// Read a spout's rows from this file, folder or pattern
+    /// Read a source's rows from this file, folder or pattern
     #[arg(long = "input", value_name = "SOURCE=HISTORY", value_parser = pair)]
     inputs: Vec<(String, String)>,
 }
