@@ -128,6 +128,8 @@ pub enum Replay {
 pub struct SourceFacts {
     /// The data that it reads. A source with another target counts as new.
     pub target: Option<Target>,
+    /// A regular expression for the names of the targets that it reads, if it finds them by itself.
+    pub pattern: Option<String>,
     /// The earlier records that it can get again.
     pub history: History,
     /// The place at which it keeps its progress.
@@ -158,6 +160,7 @@ impl SourceFacts {
     pub fn new(history: History) -> Self {
         Self {
             target: None,
+            pattern: None,
             history,
             position: Position::Own,
             start: Start::Earliest,

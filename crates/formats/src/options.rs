@@ -235,13 +235,23 @@ pub struct SourceOptions<'a> {
     pub(crate) registry: Option<&'a SchemaRegistryOptions>,
     pub(crate) key: Option<&'a [String]>,
     pub(crate) has_message_keys: bool,
+    pub(crate) is_keyless: bool,
+    pub(crate) has_several_tables: bool,
     pub(crate) holds: bool,
 }
 
 impl<'a> SourceOptions<'a> {
     /// Describes a source that cuts files or streams into records with a [`Reader`](crate::Reader).
     pub fn stream() -> Self {
-        Self { has_messages: false, registry: None, key: None, has_message_keys: false, holds: true }
+        Self {
+            has_messages: false,
+            registry: None,
+            key: None,
+            has_message_keys: false,
+            is_keyless: false,
+            has_several_tables: false,
+            holds: true,
+        }
     }
 
     /// Describes a source of messages. It must pass them to [`Decoder::prepare`] before it decodes them.
@@ -254,6 +264,18 @@ impl<'a> SourceOptions<'a> {
     #[must_use]
     pub fn keyed_by(self, key: &'a [String]) -> Self {
         Self { key: Some(key), ..self }
+    }
+
+    /// Reads Debezium's events of a table without a key. An update or a deletion then retracts its whole old row.
+    #[must_use]
+    pub fn keyless(self) -> Self {
+        Self { is_keyless: true, ..self }
+    }
+
+    /// Declares that the source combines the events of several tables. The truncation of one is then rejected.
+    #[must_use]
+    pub fn of_several_tables(self) -> Self {
+        Self { has_several_tables: true, ..self }
     }
 
     /// Allows a `key` in any format. The source then calls [`Decoder::upsert`].

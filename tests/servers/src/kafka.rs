@@ -172,13 +172,18 @@ impl Kafka {
 
     /// Deletes a topic, and creates it again with one partition.
     pub fn recreate_topic(&self, topic: &str) {
+        self.delete_topic(topic);
+        self.create_topic(topic, 1);
+    }
+
+    /// Deletes a topic, and waits until it is gone.
+    pub fn delete_topic(&self, topic: &str) {
         let admin = self.admin();
         all_succeed(complete(admin.delete_topics(&[topic], &AdminOptions::new())));
         wait_for("the deletion", || {
             let metadata = admin.inner().fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
             if metadata.topics().iter().any(|it| it.name() == topic) { Err("it exists".to_owned()) } else { Ok(()) }
         });
-        self.create_topic(topic, 1);
     }
 
     /// Limits the bytes per second that producers with this `client.id` may send.

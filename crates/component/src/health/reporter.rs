@@ -215,6 +215,13 @@ impl Drop for Handle {
 pub struct HealthReporter(Arc<Handle>);
 
 impl HealthReporter {
+    /// Returns a new reporter for the same task. Unlike a clone, it has a report of its own.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        let Handle { registry, component, id } = &*self.0;
+        registry.reporter(component.clone(), id.0, id.1)
+    }
+
     /// Reports that the task is making its first connection in the background. A deployment waits until the task reports
     /// a problem, or calls [`end_opening`](Self::end_opening) or [`clear`](Self::clear).
     pub fn begin_opening(&self) {

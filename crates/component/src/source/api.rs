@@ -119,10 +119,17 @@ pub trait Source: Send + 'static {
     /// Returns `true` if a split of the restored checkpoint must be assigned although [`discover`](Self::discover) does
     /// not list it. A source uses this to report a split that has disappeared with unread records.
     ///
-    /// The task is chosen by the hash of `id`.
+    /// The task is chosen by [`unlisted_ordinal`](Self::unlisted_ordinal).
     fn needs_unlisted(&self, id: &str, position: &Self::Position) -> bool {
         let _ = (id, position);
         false
+    }
+
+    /// Returns the [ordinal](Split::ordinal) that a split would be listed with. If it is listed later with another one,
+    /// two tasks read it.
+    fn unlisted_ordinal(&self, id: &str) -> Option<u32> {
+        let _ = id;
+        None
     }
 
     /// Returns `true` if a replay could repeat a split's move from `before` to `after`. Without `before`, returns `true`
@@ -264,6 +271,8 @@ pub enum SourceEvent<P> {
     Finished,
     /// The source has called [`SourceCollector::restarted`].
     Restarted,
+    /// The source has called [`SourceCollector::gone`].
+    Gone,
 }
 
 /// The lag and progress of a split.
@@ -319,6 +328,12 @@ impl<'a, P> SourceCollector<'a, P> {
     /// watermark back.
     pub fn behind(&mut self, split: SplitHandle) {
         self.reports.events.push_back((split, SourceEvent::Behind));
+    }
+
+    /// Reports that the split does not exist, but may return. It holds no watermark back until its next record or a
+    /// call of [`behind`](Self::behind).
+    pub fn gone(&mut self, split: SplitHandle) {
+        self.reports.events.push_back((split, SourceEvent::Gone));
     }
 
     /// Reports that the split has no further records.

@@ -34,6 +34,9 @@ pub enum Change {
     /// An upsert of a key that is known to have no row, which can be stored faster. The source must be certain of that,
     /// as in a snapshot of unique keys that follows a truncation.
     Insert,
+    /// Removes one copy of this row from a table without a key. If there is none, it cancels the next upsert of an
+    /// equal row, so the changes of such a table may come in any order.
+    Retract,
 }
 
 impl Change {
@@ -46,6 +49,7 @@ impl Change {
             Value::Int(2) => Some(Self::Move),
             Value::Int(3) => Some(Self::Truncate),
             Value::Int(4) => Some(Self::Insert),
+            Value::Int(5) => Some(Self::Retract),
             Value::List(entries) => Self::partial(entries),
             _ => None,
         }
@@ -75,6 +79,7 @@ impl From<Change> for Value {
             Change::Move => Self::Int(2),
             Change::Truncate => Self::Int(3),
             Change::Insert => Self::Int(4),
+            Change::Retract => Self::Int(5),
             Change::Partial { unchanged, invalid } => {
                 let unchanged = unchanged.into_iter().map(|column| (column, Self::Null));
                 let invalid = invalid.into_iter().map(|(column, reason)| (column, Self::from(reason)));
@@ -108,7 +113,8 @@ mod tests {
     #[test]
     fn every_change_round_trips_through_a_value() {
         let partial = Change::Partial { unchanged: vec![0, 7], invalid: vec![(2, "too long".to_owned())] };
-        for change in [Change::Upsert, Change::Delete, Change::Move, Change::Truncate, Change::Insert, partial] {
+        let plain = [Change::Upsert, Change::Delete, Change::Move, Change::Truncate, Change::Insert, Change::Retract];
+        for change in plain.into_iter().chain([partial]) {
             assert_eq!(Change::from_value(&change.clone().into()), Some(change));
         }
         assert_eq!(Change::from_value(&Value::Bool(true)), None);

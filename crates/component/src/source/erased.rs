@@ -59,6 +59,7 @@ pub(crate) trait DynSource: Send {
     fn abandoned(&self) -> u64;
     fn position_in_batch(&self, split: SplitHandle, end: &Position, records: usize) -> Option<Position>;
     fn needs_unlisted(&self, id: &str, position: &Position) -> bool;
+    fn unlisted_ordinal(&self, id: &str) -> Option<u32>;
     fn extends_history(&self, id: &str, before: Option<&Json>, after: &Position) -> bool;
     fn prepare_replay(
         &mut self,
@@ -119,6 +120,7 @@ impl<S: Source> DynSource for Erased<S> {
                 SourceEvent::Behind => out.behind(split),
                 SourceEvent::Finished => out.finished(split),
                 SourceEvent::Restarted => out.restarted(split),
+                SourceEvent::Gone => out.gone(split),
             }
         }
         next
@@ -150,6 +152,10 @@ impl<S: Source> DynSource for Erased<S> {
 
     fn needs_unlisted(&self, id: &str, position: &Position) -> bool {
         self.0.needs_unlisted(id, typed(position))
+    }
+
+    fn unlisted_ordinal(&self, id: &str) -> Option<u32> {
+        self.0.unlisted_ordinal(id)
     }
 
     fn extends_history(&self, id: &str, before: Option<&Json>, after: &Position) -> bool {

@@ -64,7 +64,7 @@ impl Limits {
 
             match event {
                 // Idleness would close windows by today's clock.
-                SourceEvent::CaughtUp => {}
+                SourceEvent::CaughtUp | SourceEvent::Gone => {}
                 event if count.stops_itself => events.push_back((split, event)),
                 _ if count.read == count.total => source.pause(split, true),
                 SourceEvent::Batch(position, mut batch) => {

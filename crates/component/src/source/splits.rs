@@ -224,7 +224,9 @@ impl Splits {
         let needed = self.restored.iter().filter(|(id, _)| !listed.contains(id)).filter_map(|(id, (saved, _))| {
             // Skip a position that cannot be decoded, which comes from another type of source.
             let position = source.decode(&saved.position).ok()?;
-            source.needs_unlisted(id, &position).then(|| Split::new(id, position))
+            source
+                .needs_unlisted(id, &position)
+                .then(|| Split { ordinal: source.unlisted_ordinal(id), ..Split::new(id, position) })
         });
         needed.collect()
     }

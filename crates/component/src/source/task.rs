@@ -467,6 +467,7 @@ impl Task {
                     Some((cursor, BatchEnd { split, position, high: Timestamp::MIN, bytes, commits, is_heartbeat }));
             }
             SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
+            SourceEvent::Gone => self.tracker.set_gone(split.0),
             SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
             SourceEvent::Finished => self.tracker.set_status(split.0, Status::Finished),
             SourceEvent::Restarted => {

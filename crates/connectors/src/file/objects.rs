@@ -54,7 +54,8 @@ impl FileSinkOptions {
         let is_partitioned = partition.is_some() || !partition_by.is_empty();
         let is_whole = self.is_folder() && (is_partitioned || encode.format == Some(Format::Parquet));
         let (partition, roll_size, roll_interval) = (partition.as_ref(), *roll_size, *roll_interval);
-        is_whole.then_some(SinkSettings { encode, partition, partition_by, roll_size, roll_interval })
+        let null_partition = self.null_partition.as_deref();
+        is_whole.then_some(SinkSettings { encode, partition, partition_by, null_partition, roll_size, roll_interval })
     }
 }
 

@@ -68,6 +68,10 @@ pub struct FileSinkOptions {
     #[serde(default)]
     #[schemars(extend("x-role" = "tuning"))]
     pub partition_by: Vec<String>,
+    /// The value that names the folder of null and of empty text. The default is Hive's, `__HIVE_DEFAULT_PARTITION__`.
+    #[cfg(feature = "s3")]
+    #[schemars(extend("x-role" = "tuning"))]
+    pub null_partition: Option<String>,
     /// The format of the files.
     #[serde(flatten)]
     pub encode: EncodeOptions,
@@ -86,6 +90,8 @@ impl FileSinkOptions {
             partition: None,
             #[cfg(feature = "s3")]
             partition_by: Vec::new(),
+            #[cfg(feature = "s3")]
+            null_partition: None,
             encode,
         }
     }

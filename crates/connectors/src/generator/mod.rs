@@ -9,13 +9,14 @@ use std::sync::Arc;
 pub use options::{GeneratedField, GeneratorOptions, Literal};
 use squall::{
     Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
-    TopologyBuilder,
+    Timestamp, TopologyBuilder,
 };
+use squall_component::source::ReplayedSplit;
 use squall_formats::Pushdown;
 
 use self::rules::{Position, Rules};
 use crate::connector::{OptionError, SourceConnector};
-use crate::facts::{History, SourceFacts};
+use crate::facts::{History, Replay, SourceFacts};
 
 const MAX_BATCH: f64 = 1024.0;
 
@@ -23,7 +24,9 @@ impl SourceConnector for GeneratorOptions {
     const TYPE: &'static str = "generator";
 
     fn facts(&self) -> SourceFacts {
-        SourceFacts { side_read: Some(&[]), ..SourceFacts::new(History::Rewinds) }
+        let is_repeatable = compile::compile(self).is_ok_and(|(rules, _)| !rules.reads_clock());
+        let replay = if is_repeatable { Replay::Whole } else { Replay::Never };
+        SourceFacts { replay, side_read: Some(&[]), ..SourceFacts::new(History::Rewinds) }
     }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
@@ -102,5 +105,14 @@ impl Source for Generator {
             out.progress(*split, position.row.min(count), count);
         }
         Ok(if rows > 0 { Next::More } else { Next::Done })
+    }
+
+    /// The rows follow from their numbers, so a replay needs no recorded history.
+    fn prepare_replay(&mut self, splits: &mut [ReplayedSplit<Position>], _: Option<Timestamp>) -> squall::Result {
+        for split in splits {
+            split.start = Some(Position::default());
+            split.records = split.end.row + split.beyond_end;
+        }
+        Ok(())
     }
 }

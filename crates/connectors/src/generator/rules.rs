@@ -52,6 +52,11 @@ fn round(number: f64, scale: Option<f64>) -> Value {
 }
 
 impl Rules {
+    /// Returns `true` if a row depends on the time at which it is generated.
+    pub fn reads_clock(&self) -> bool {
+        self.0.iter().any(|(_, rule)| matches!(rule, Rule::Timestamp { start: None, .. }))
+    }
+
     /// Generates the next `count` rows.
     pub fn batch(&self, position: &mut Position, count: usize, now: Timestamp) -> RecordBatch {
         let width = self.0.len();

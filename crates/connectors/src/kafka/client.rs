@@ -55,7 +55,7 @@ pub struct ClientOptions {
     /// The bootstrap brokers, as `HOST:PORT` separated by commas.
     #[schemars(extend("x-role" = "connection"))]
     pub brokers: String,
-    /// The topic.
+    /// The topic. In a source, one that starts with `^` is a regular expression.
     #[schemars(extend("x-role" = "target"))]
     pub topic: String,
     /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
@@ -93,6 +93,11 @@ impl Property {
     }
 }
 
+/// Returns `true` if the option `topic` is a regular expression.
+pub(super) fn is_pattern(topic: &str) -> bool {
+    topic.starts_with('^')
+}
+
 impl ClientOptions {
     /// Creates options for a connection without TLS or authentication.
     pub fn new(brokers: impl Into<String>, topic: impl Into<String>) -> Self {
@@ -100,14 +105,27 @@ impl ClientOptions {
     }
 
     pub(super) fn check(&self) -> Vec<OptionError> {
+        let mut errors = self.check_connection();
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-');
+        if is_pattern(&self.topic) {
+            errors.push(OptionError::new(
+                "topic",
+                "a pattern can be read by a pipeline, but not written or sampled; name one topic",
+            ));
+        } else if !(1..=249).contains(&self.topic.len()) || !self.topic.chars().all(is_legal) {
+            let message =
+                "a topic name has 1 to 249 letters, digits, `.`, `_` or `-`, and a source's pattern starts with `^`";
+            errors.push(OptionError::new("topic", message));
+        }
+        errors
+    }
+
+    /// Checks all options but the topic.
+    pub(super) fn check_connection(&self) -> Vec<OptionError> {
         let mut errors = Vec::new();
         let is_address = |broker: &str| !broker.is_empty() && !broker.contains(['/', '@', ' ', '\0']);
         if !self.brokers.split(',').map(str::trim).all(is_address) {
             errors.push(OptionError::new("brokers", "list the brokers as HOST:PORT, separated by commas"));
-        }
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-');
-        if !(1..=249).contains(&self.topic.len()) || !self.topic.chars().all(is_legal) {
-            errors.push(OptionError::new("topic", "a topic name has 1 to 249 letters, digits, `.`, `_` or `-`"));
         }
         errors.extend(self.tls.as_ref().and_then(Tls::check));
         errors.extend(self.sasl.as_ref().and_then(Sasl::check));

@@ -13,10 +13,14 @@ const RESERVED: &str = "\"#%'*/:=?\\{[]^";
 
 /// The columns that name the folders, outermost first.
 #[derive(Clone, Default)]
-pub(super) struct ByColumns(Vec<(usize, Column)>);
+pub(super) struct ByColumns {
+    columns: Vec<(usize, Column)>,
+    /// The escaped value for null and for empty text.
+    null: String,
+}
 
 impl ByColumns {
-    pub fn new(names: &[String], input: &[Column]) -> Result<Self, OptionError> {
+    pub fn new(names: &[String], null: Option<&str>, input: &[Column]) -> Result<Self, OptionError> {
         let mut columns: Vec<(usize, Column)> = Vec::new();
 
         for name in names {
@@ -31,16 +35,19 @@ impl ByColumns {
         if !names.is_empty() && columns.len() == input.len() {
             return Err(OptionError::new("partition_by", "the files would have no column; leave one out of the list"));
         }
-        Ok(Self(columns))
+        if null.is_some_and(str::is_empty) {
+            return Err(OptionError::new("null_partition", "the name is empty; set a name, or remove the option"));
+        }
+        Ok(Self { columns, null: escape(null.unwrap_or(NULL)) })
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.columns.is_empty()
     }
 
     /// Returns the items of a row that the files hold.
     pub fn others<'a, T>(&'a self, row: &'a [T]) -> impl Iterator<Item = &'a T> {
-        let is_other = |(index, _): &(usize, &T)| self.0.iter().all(|(own, _)| own != index);
+        let is_other = |(index, _): &(usize, &T)| self.columns.iter().all(|(own, _)| own != index);
         row.iter().enumerate().filter(is_other).map(|(_, item)| item)
     }
 
@@ -49,10 +56,10 @@ impl ByColumns {
         let mut path = String::new();
         let mut text = Vec::new();
 
-        for (index, column) in &self.0 {
+        for (index, column) in &self.columns {
             text.clear();
             squall_formats::write_text(&row[*index], column.data_type, &mut text);
-            let value = if text.is_empty() { NULL.into() } else { escape(&String::from_utf8_lossy(&text)) };
+            let value = if text.is_empty() { self.null.clone() } else { escape(&String::from_utf8_lossy(&text)) };
 
             let name = format!("{}={value}/", escape(&column.name));
             if name.len() > MAX_NAME_BYTES {
@@ -84,7 +91,7 @@ mod tests {
     fn a_value_stays_inside_its_own_folder() {
         let input =
             [Column::new("k", DataType::Text), Column::new("n", DataType::Int), Column::new("x", DataType::Int)];
-        let by = ByColumns::new(&["n".into(), "k".into()], &input).unwrap();
+        let by = ByColumns::new(&["n".into(), "k".into()], None, &input).unwrap();
         let folder = |key: Value| by.folder(&[key, Value::Int(7), Value::Int(1)]);
 
         assert_eq!(folder("../a=b\n".into()).unwrap(), "n=7/k=..%2Fa%3Db%0A/");

@@ -97,10 +97,9 @@ impl Layout {
     pub(super) fn new(
         encode: &EncodeOptions,
         partition: Option<&Partition>,
-        partition_by: &[String],
+        by_columns: ByColumns,
         input: &[Column],
     ) -> Result<Self, OptionError> {
-        let by_columns = ByColumns::new(partition_by, input)?;
         let written = Vec::from_iter(by_columns.others(input).cloned());
 
         let (format, encoder) = if encode.format == Some(Format::Parquet) {
@@ -173,7 +172,8 @@ mod tests {
     fn a_row_goes_to_the_folder_of_its_time_or_is_rejected() {
         let input = [Column::new("at", DataType::Timestamp)];
         let partition = Partition::new("at", Period::Hour);
-        let mut layout = Layout::new(&EncodeOptions::default(), Some(&partition), &[], &input).unwrap();
+        let mut layout =
+            Layout::new(&EncodeOptions::default(), Some(&partition), ByColumns::default(), &input).unwrap();
         let at = |micros| [Value::Timestamp(Timestamp::from_micros(micros))];
         for micros in [YEARS.start, -1, 0, MICROS_PER_HOUR - 1, YEARS.end - 1] {
             layout.push(&at(micros)).unwrap();

@@ -18,6 +18,7 @@ use squall::{
 };
 use squall_formats::{EncodeOptions, Size};
 
+use super::by_columns::ByColumns;
 use super::journal::{self, Journal};
 use super::layout::{FileFormat, Layout, Partitions};
 use super::pace::{MAX_AGE, Pace};
@@ -43,20 +44,23 @@ pub(crate) struct SinkSettings<'a> {
     pub encode: &'a EncodeOptions,
     pub partition: Option<&'a Partition>,
     pub partition_by: &'a [String],
+    pub null_partition: Option<&'a str>,
     pub roll_size: Option<Size>,
     pub roll_interval: Option<Duration>,
 }
 
 impl SinkSettings<'_> {
+    fn layout(&self, input: &[Column]) -> Result<Layout, OptionError> {
+        let by_columns = ByColumns::new(self.partition_by, self.null_partition, input)?;
+        Layout::new(self.encode, self.partition, by_columns, input)
+    }
+
     pub(crate) fn check(&self, input: &[Column]) -> Vec<OptionError> {
         let size = self.roll_size.filter(|size| !(Size(1)..=MAX_ROLL_SIZE).contains(size));
         let size = size.map(|_| OptionError::new("roll_size", "`roll_size` must be between 1B and 1GiB"));
         let interval = self.roll_interval.filter(Duration::is_zero);
         let interval = interval.map(|_| OptionError::new("roll_interval", "`roll_interval` must be more than zero"));
-        [size, interval, Layout::new(self.encode, self.partition, self.partition_by, input).err()]
-            .into_iter()
-            .flatten()
-            .collect()
+        [size, interval, self.layout(input).err()].into_iter().flatten().collect()
     }
 
     /// Adds a sink whose options have been checked.
@@ -68,7 +72,7 @@ impl SinkSettings<'_> {
         on_error: OnError,
         input: &[Column],
     ) -> Result<BoltDeclarer<'a>, OptionError> {
-        let layout = Layout::new(self.encode, self.partition, self.partition_by, input)?;
+        let layout = self.layout(input)?;
         let size = self.roll_size.unwrap_or(ROLL_SIZE).0 as usize;
         let roll = Roll { size, interval: self.roll_interval.unwrap_or(ROLL_INTERVAL) };
         Ok(topology.sink(id, on_error, move || ObjectSink::new(target.clone(), layout.clone(), roll)))
@@ -401,8 +405,13 @@ mod tests {
     use crate::file::objects::LocalFolder;
 
     fn open(folder: &Path, size: usize) -> ObjectSink<LocalFolder> {
-        let layout =
-            Layout::new(&EncodeOptions::new(Format::Csv), None, &[], &[Column::new("n", DataType::Int)]).unwrap();
+        let layout = Layout::new(
+            &EncodeOptions::new(Format::Csv),
+            None,
+            ByColumns::default(),
+            &[Column::new("n", DataType::Int)],
+        )
+        .unwrap();
         let sink = ObjectSink::new(LocalFolder(folder.to_owned()), layout, Roll { size, interval: Duration::MAX });
         ObjectSink { has_checkpoints: true, ..sink }
     }

@@ -154,6 +154,9 @@ pub struct S3SinkOptions {
     #[serde(default)]
     #[schemars(extend("x-role" = "tuning"))]
     pub partition_by: Vec<String>,
+    /// The value that names the folder of null and of empty text. The default is Hive's, `__HIVE_DEFAULT_PARTITION__`.
+    #[schemars(extend("x-role" = "tuning"))]
+    pub null_partition: Option<String>,
     /// The size of a task's rows, before compression, at which its objects are written. The default is `128MiB`.
     #[serde(default)]
     #[schemars(extend("x-role" = "tuning"))]
@@ -176,6 +179,7 @@ impl S3SinkOptions {
             bucket,
             partition: None,
             partition_by: Vec::new(),
+            null_partition: None,
             roll_size: None,
             roll_interval: None,
             encode,
@@ -188,6 +192,7 @@ impl S3SinkOptions {
             encode,
             partition: partition.as_ref(),
             partition_by,
+            null_partition: self.null_partition.as_deref(),
             roll_size: *roll_size,
             roll_interval: *roll_interval,
         }

@@ -134,8 +134,9 @@ impl Job {
     /// Reads slowly with checkpoints, and kills the process once it has committed rows. Later runs resume at full speed.
     pub fn interrupt(&mut self) {
         (self.spec.checkpoints, self.spec.durable, self.spec.rate) = (true, true, Some(20.0));
+        let before = self.rows().len();
         self.start();
-        self.wait_until("a commit", |job| job.rows().len() >= 2);
+        self.wait_until("a commit", |job| job.rows().len() >= before + 2);
         self.kill();
         self.spec.rate = None;
     }

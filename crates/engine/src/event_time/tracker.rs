@@ -59,6 +59,8 @@ struct SplitTime {
     /// The number of recent records, and how many of them were behind the split's watermark.
     recent: (usize, usize),
     status: Status,
+    /// Whether the split does not exist at present, so that it holds no watermark back.
+    is_gone: bool,
     /// After a rewind, the event time that caps the watermark, and the nanoseconds left until the cap is lifted.
     settling: Option<(Timestamp, u64)>,
     /// The time for which the source has been polled without any activity on this split.
@@ -113,6 +115,7 @@ impl Tracker {
             clock,
             recent: (0, 0),
             status,
+            is_gone: false,
             settling: None,
             quiet_ns: 0,
             touched: true,
@@ -167,9 +170,16 @@ impl Tracker {
         let split = &mut self.splits[split];
         if split.status != status && split.status != Status::Finished {
             (split.status, split.touched) = (status, true);
+            split.is_gone = false;
             self.finished += usize::from(status == Status::Finished);
             self.idle &= status != Status::Reading;
         }
+    }
+
+    /// Records that a split does not exist until its status changes.
+    pub fn set_gone(&mut self, split: usize) {
+        self.set_status(split, Status::CaughtUp);
+        self.splits[split].is_gone = true;
     }
 
     /// Records that a split has records which have not been read yet.
@@ -216,7 +226,7 @@ impl Tracker {
                 split.settling.is_none() && at_end && !touched && Duration::from_nanos(split.quiet_ns) >= idle_after;
             let follows_jumps = quiet || at_end && split.quiet_ns >= UNCONFIRMED_NS;
             let high = if follows_jumps { split.clock.newest() } else { split.clock.high() };
-            if split.status != Status::Finished {
+            if split.status != Status::Finished && !split.is_gone {
                 floor = Some(floor.unwrap_or(Timestamp::MAX).min(split.clock.high()));
                 lowest = lowest.into_iter().chain((!quiet).then_some(high)).min();
             }
@@ -302,6 +312,22 @@ mod tests {
             tracker.align(tracker.slowest(), |split, paused| calls.push((split, paused)));
         }
         calls
+    }
+
+    #[test]
+    fn a_split_that_is_gone_holds_the_watermark_only_once_it_is_back() {
+        let mut tracker = tracker(2);
+        read(&mut tracker, 0, at(100));
+        read(&mut tracker, 1, at(10));
+
+        tracker.set_gone(1);
+        run(&mut tracker, 1);
+        assert_eq!(tracker.watermark, at(95));
+
+        tracker.set_status(1, Status::Behind);
+        read(&mut tracker, 0, at(200));
+        run(&mut tracker, 1);
+        assert_eq!(tracker.watermark, at(95));
     }
 
     #[test]

@@ -56,6 +56,10 @@ pub(crate) struct Plan {
     pub(super) decimals: Decimals,
     /// The declared fields of the key, if rows end with a change.
     pub(super) key: Option<Vec<usize>>,
+    /// Whether a row is identified by all its fields, which may be null.
+    pub(super) is_keyless: bool,
+    /// Whether the rows come from several tables, which a truncation cannot tell apart.
+    pub(super) has_several_tables: bool,
     pub(super) converters: Vec<Converter>,
     /// The column order of CSV messages, which have no header.
     pub(super) message_header: Header,
@@ -127,7 +131,8 @@ impl Plan {
         let (folders, in_records) = by_origin(&fields, is_used);
         let (early, late) = in_records.into_iter().partition(is_early);
         let presence = presence(&fields, &paths, source);
-        let key_fields = key.as_deref().unwrap_or_default();
+        let all_fields = Vec::from_iter(0..paths.len());
+        let key_fields = if source.is_keyless { &all_fields } else { key.as_deref().unwrap_or_default() };
         Ok(Self {
             format,
             is_default_format: options.format.is_none(),
@@ -150,6 +155,8 @@ impl Plan {
             split_paths,
             has_registry: source.registry.is_some(),
             key,
+            is_keyless: source.is_keyless,
+            has_several_tables: source.has_several_tables,
             pattern,
             converters,
             skipped_text,
@@ -226,9 +233,15 @@ fn presence(fields: &Fields, paths: &[Vec<String>], source: SourceOptions<'_>) -
 /// Validates the source's option `key`, and returns its declared fields.
 fn key(source: SourceOptions<'_>, format: Format, fields: &Fields) -> Result<Option<Vec<usize>>, FormatError> {
     let (option, message) = match (source.key, format.is_debezium()) {
+        (_, false) if source.is_keyless => ("keyless", "`keyless` applies only to Debezium's formats; remove it"),
+        (Some([_, ..]), true) if source.is_keyless => ("keyless", "a table with a `key` is not `keyless`; remove one"),
+        (_, true) if source.is_keyless => return Ok(Some(Vec::new())),
         (None | Some([]), false) => return Ok(None),
         (None, true) => {
             ("format", "this source cannot read change events; use a file or a broker, or read them as JSON")
+        }
+        (Some([]), true) if source.has_message_keys => {
+            ("format", "this format needs `key`; list the columns of the table's primary key, or set `keyless = true`")
         }
         (Some([]), true) => ("format", "this format needs `key`; list the columns of the table's primary key"),
         (Some(_), false) if !source.has_message_keys => {

@@ -57,6 +57,37 @@ fn each_kind_of_event_becomes_its_change() {
 }
 
 #[test]
+fn a_table_without_a_key_retracts_whole_rows() {
+    let format = options(json!({ "format": "debezium-json", "fields": { "n": "int", "note": "text" } }));
+    let source = SourceOptions::messages(None).keyed_by(&[]).keyless();
+    let mut decoder = Decoder::for_source(&format, source, &Pushdown::default()).unwrap();
+
+    for (event, expected) in [
+        (r#"{"after":{"n":1},"op":"r"}"#, "Upsert [1,null]"),
+        (r#"{"before":{"n":1},"after":{"n":2,"note":"b"},"op":"u"}"#, "Retract [1,null]; Upsert [2,'b']"),
+        (r#"{"before":{"n":1,"other":1},"after":{"n":1,"other":2},"op":"u"}"#, ""),
+        (
+            r#"{"before":{"n":2,"note":"b"},"after":{"n":3,"note":"__debezium_unavailable_value"},"op":"u"}"#,
+            "Retract [2,'b']; Upsert [3,'b']",
+        ),
+        (r#"{"before":{"n":3,"note":"b"},"after":null,"op":"d"}"#, "Retract [3,'b']"),
+        (r#"{"before":"{\"n\":{\"$numberLong\":\"4\"}}","op":"d"}"#, "Retract [4,null]"),
+    ] {
+        assert_eq!(decode(&mut decoder, event), expected, "{event}");
+    }
+    assert!(decode(&mut decoder, r#"{"before":null,"after":{"n":1},"op":"u"}"#).contains("REPLICA IDENTITY FULL"));
+}
+
+#[test]
+fn one_of_several_tables_cannot_be_truncated() {
+    let format = options(json!({ "format": "debezium-json", "fields": { "n": "int" } }));
+    let source = SourceOptions::messages(None).keyless().of_several_tables();
+    let mut decoder = Decoder::for_source(&format, source, &Pushdown::default()).unwrap();
+
+    assert!(decode(&mut decoder, r#"{"op":"t"}"#).contains("other tables"));
+}
+
+#[test]
 fn an_unchanged_array_or_hstore_keeps_its_value() {
     let text = "__debezium_unavailable_value";
     for (data_type, value) in [
@@ -225,6 +256,8 @@ fn changes_need_a_key_and_a_source_that_supports_them() {
         ("debezium-json", stream, "this source cannot"),
         ("debezium-json", stream.keyed_by(&[]), "needs `key`"),
         ("json", stream.keyed_by(&key), "applies only"),
+        ("json", stream.keyless(), "applies only"),
+        ("debezium-json", stream.keyed_by(&key).keyless(), "remove one"),
     ] {
         let errors = options(json!({ "format": format, "fields": { "id": "int" } })).check_for(source).unwrap_err();
         assert!(errors[0].message.contains(cause), "{errors:?}");

@@ -24,6 +24,7 @@ mod pending;
 mod rows;
 mod temporal;
 mod top;
+mod unmatched;
 mod upserts;
 mod values;
 mod versions;

@@ -17,6 +17,7 @@ use squall_sql::physical::{VERSION_COLUMNS, VERSIONS};
 use squall_types::topology::key_groups_of_task;
 
 use super::drain::Drain;
+use super::unmatched::Unmatched;
 use super::versions::Versions;
 use super::{CHANGES, with_weight};
 use crate::builtin::{self, Builtin};
@@ -139,7 +140,8 @@ impl Builtin for Router {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Stored {
     row: Vec<Value>,
-    /// More than 1 only in a table without a key, and 0 only in an entry that is being created.
+    /// More than 1 only in a table without a key, and 0 only in an entry that is being created. It is negative while
+    /// [retractions](Change::Retract) wait for their rows.
     copies: i64,
     /// The columns without a valid value, and the reasons. Unless this is empty, the row has not been emitted.
     invalid: Vec<(usize, String)>,
@@ -160,7 +162,7 @@ impl Stored {
     }
 
     fn emit(&self, weight: i64, out: &mut Collector<'_>) {
-        if self.invalid.is_empty() {
+        if self.invalid.is_empty() && self.copies > 0 {
             out.emit(WithLast(&self.row, Value::Int(weight)));
         }
     }
@@ -177,6 +179,7 @@ struct UpsertBolt {
     /// A buffer for the row of an insert.
     inserted: Stored,
     truncation: Drain,
+    unmatched: Unmatched,
     versions: Option<Versions>,
     /// The counter of records, and those that have not been added to it.
     records: Option<(Counter, u64)>,
@@ -196,6 +199,15 @@ impl UpsertBolt {
         }
 
         let stored = self.rows.get_or_insert_with(out, &self.key, Stored::default)?;
+        if stored.copies < 0 {
+            stored.copies += 1;
+            if stored.copies == 0 {
+                self.rows.remove(out, &self.key)?;
+                self.unmatched.remove(&self.key);
+            }
+            return Ok(());
+        }
+
         new.fill(unchanged, self.moved.take().as_ref().or(Some(&*stored)));
         let mut weight = 1;
         let old = if self.table.key.is_empty() {
@@ -210,9 +222,7 @@ impl UpsertBolt {
         } else {
             std::mem::replace(stored, new.clone())
         };
-        if old.copies > 0 {
-            old.emit(-1, out);
-        }
+        old.emit(-1, out);
         match &mut self.versions {
             Some(versions) if new.invalid.is_empty() => versions.upsert(&new.row, out),
             _ => self.end_version(&old, out),
@@ -274,9 +284,27 @@ impl UpsertBolt {
         Ok(Some(old))
     }
 
+    /// Removes one copy of a row, or else makes the row's next upsert have no effect.
+    fn retract(&mut self, row: &[Value], out: &mut Collector<'_>) -> Result {
+        if !self.table.key.is_empty() {
+            return Err("only the rows of a table without a key can be retracted".into());
+        }
+
+        let stored =
+            self.rows.get_or_insert_with(out, &self.key, || Stored { row: row.to_vec(), ..Stored::default() })?;
+        if stored.copies > 0 {
+            return self.delete(out).map(drop);
+        }
+
+        stored.copies -= 1;
+        self.unmatched.add(row);
+        Ok(())
+    }
+
     /// Removes one row of the current key group. Returns `true` if there was none.
     fn truncate(&mut self, out: &mut Collector<'_>) -> Result<bool> {
         let Some(old) = self.truncation.next(self.rows, out)? else { return Ok(true) };
+        self.unmatched.remove(&old.row);
         old.emit(-old.copies, out);
         self.end_version(&old, out);
         Ok(false)
@@ -314,6 +342,7 @@ impl UpsertBolt {
             Some(Change::Insert | Change::Upsert) => self.upsert(new(Vec::new()), &[], out)?,
             Some(Change::Partial { unchanged, invalid }) => self.upsert(new(invalid), &unchanged, out)?,
             Some(Change::Delete) => drop(self.delete(out)?),
+            Some(Change::Retract) => self.retract(row, out)?,
             Some(Change::Move) => self.moved = self.delete(out)?,
             Some(Change::Truncate) => return self.truncate(out),
             _ => return Err(NOT_A_CHANGE.into()),
@@ -356,6 +385,7 @@ impl Builtin for UpsertBolt {
             moved: None,
             inserted: Stored { copies: 1, ..Stored::default() },
             truncation: Drain::default(),
+            unmatched: Unmatched::new(context),
             versions: versions.transpose()?,
             records: table.counts_records.then(|| (context.counter("table_records"), 0)),
             unsent,
@@ -382,6 +412,10 @@ impl Builtin for UpsertBolt {
         if out.is_at_barrier() && !self.unsent.is_empty() {
             self.emit_stored(out)?;
             out.flush_again();
+        }
+
+        if out.is_at_barrier() {
+            self.unmatched.review();
         }
 
         if let Some((counter, count)) = &mut self.records {

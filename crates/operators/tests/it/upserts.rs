@@ -62,6 +62,19 @@ fn deletions_and_truncations_retract_the_stored_rows_across_crashes() {
 }
 
 #[test]
+fn retractions_and_upserts_may_come_in_any_order() {
+    let steps = [(1, -1), (1, -1), (2, 1), (2, 1), (1, 1), (3, -1), (2, -1), (1, 1), (1, 1), (4, 1), (4, -1)];
+    let kind = |weight| if weight > 0 { Change::Upsert } else { Change::Retract };
+    let mut changes = Vec::from_iter(steps.map(|(key, weight)| change(key, 0, kind(weight))));
+    assert_eq!(table(&run(&[], 2, &changes, CompleteOptions::new())), [(1, 0), (2, 0)]);
+
+    // A truncation also drops the retraction that waits for its row.
+    changes.extend([change(0, 0, Change::Truncate), change(3, 0, Change::Upsert)]);
+    let done = run(&[], 2, &changes, CompleteOptions::new().crash_at(Duration::from_millis(115)));
+    assert_eq!(table(&done), [(3, 0)]);
+}
+
+#[test]
 fn inserted_rows_are_updated_and_truncated_like_others() {
     let mut changes = Vec::from_iter((0..100).map(|key| change(key, key, Change::Insert)));
     // This row fills the outputs, so the truncation of its key group pauses.

@@ -28,6 +28,7 @@ pub(super) enum Extra {
     Timestamp,
     TextHeaders,
     BytesHeaders,
+    Topic,
     Partition,
     Offset,
     Tombstone,
@@ -203,6 +204,7 @@ fn extra_value(extra: Extra, message: &BorrowedMessage<'_>) -> Result<Value, &'s
             let key = message.key().map(str::from_utf8).transpose();
             key.map_err(|_| "the key is not valid UTF-8; set `key_type = \"bytes\"`")?.map(|key| Value::Str(key.into()))
         }
+        Extra::Topic => Some(message.topic().into()),
         Extra::BytesKey => message.key().map(|key| Value::Bytes(key.into())),
         Extra::Timestamp => message.timestamp().to_millis().map(|it| Value::Timestamp(Timestamp::from_millis(it))),
         Extra::TextHeaders => Some(headers(message, |value| Value::Str(escape(value)))?),

@@ -6,14 +6,19 @@
 //!
 //! A [`position`] identifies the log that it belongs to, so that a recreated topic or a truncated partition is noticed.
 //! [`divergence`] finds the offset of a truncation.
+//!
+//! For a pattern, [`topics`] runs all this once for each topic that the [`listing`] finds.
 
 mod chunk;
 mod divergence;
+mod listing;
 mod monitor;
 mod position;
 mod reader;
 mod replay;
+mod reporting;
 mod task;
+mod topics;
 
 use std::sync::Arc;
 
@@ -24,12 +29,16 @@ use squall_formats::{DecodeOptions, Decoder, Format, Pushdown, SchemaRegistryOpt
 use squall_types::past::Past;
 
 use self::chunk::{Extra, Layout};
+use self::listing::Pattern;
+use self::task::KafkaSource;
+use self::topics::{Factory, TopicsSource};
 use super::ClientOptions;
+use super::client::is_pattern;
 use crate::OnLoss;
 use crate::connector::{OptionError, SourceConnector, field_names, first_error};
 use crate::facts::SourceFacts;
 
-/// Reads a Kafka topic. Each message is one record.
+/// Reads a Kafka topic, or all that match a pattern. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct KafkaSourceOptions {
@@ -46,6 +55,10 @@ pub struct KafkaSourceOptions {
     #[serde(default)]
     #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
+    /// Whether Debezium's events are those of a table without a `key`. They must then have the whole old row.
+    #[serde(default)]
+    #[schemars(extend("x-role" = "shape"))]
+    pub keyless: bool,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]
     #[schemars(extend("x-role" = "initial"))]
@@ -83,6 +96,9 @@ pub struct KafkaSourceOptions {
     #[serde(default)]
     #[schemars(extend("x-role" = "shape"))]
     pub binary_headers: bool,
+    /// Adds a `text` column that holds the topic's name.
+    #[schemars(extend("x-role" = "shape"))]
+    pub topic_column: Option<String>,
     /// Adds an `int` column that holds the partition.
     #[schemars(extend("x-role" = "shape"))]
     pub partition_column: Option<String>,
@@ -126,6 +142,7 @@ impl KafkaSourceOptions {
             decode,
             schema_registry: None,
             key: Vec::new(),
+            keyless: false,
             start: Start::default(),
             start_at: None,
             group: None,
@@ -136,6 +153,7 @@ impl KafkaSourceOptions {
             timestamp_column: None,
             headers_column: None,
             binary_headers: false,
+            topic_column: None,
             partition_column: None,
             offset_column: None,
             tombstone_column: None,
@@ -143,7 +161,61 @@ impl KafkaSourceOptions {
     }
 
     fn source<'a>(&'a self, registry: Option<&'a SchemaRegistryOptions>) -> SourceOptions<'a> {
-        SourceOptions::messages(registry).keyed_by(&self.key).with_message_keys()
+        let mut source = SourceOptions::messages(registry).keyed_by(&self.key).with_message_keys();
+        if is_pattern(&self.client.topic) {
+            source = source.of_several_tables();
+        }
+        if self.keyless { source.keyless() } else { source }
+    }
+
+    /// Returns the way in which the messages of `topic` become rows with this many columns.
+    fn layout(
+        &self,
+        topic: &str,
+        columns: usize,
+        settings: &SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<Layout, OptionError> {
+        let mut registry = self.schema_registry.clone();
+        if let Some(registry) = &mut registry {
+            registry.subject.get_or_insert_with(|| format!("{topic}-value"));
+        }
+        let source = self.source(registry.as_ref()).on_error(settings.explicit_on_error());
+        let decoder = Decoder::for_source(&self.decode, source, pushdown).map_err(first_error)?;
+        let is_used = |column: usize| {
+            pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
+                || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))
+                || pushdown.event_time == Some(column)
+        };
+        let extras = self.extras().zip(columns - self.extras().count()..);
+        let extras =
+            extras.map(|((_, extra, _), column)| if is_used(column) { extra } else { Extra::Unused }).collect();
+        let topic = topic.to_owned();
+        let is_keyed = !self.key.is_empty();
+        let has_upserts = is_keyed && !self.decode.format.is_some_and(Format::is_debezium);
+        let keeps_tombstones = has_upserts || self.tombstone_column.is_some();
+        let has_registry = registry.is_some();
+        Ok(Layout {
+            topic,
+            decoder,
+            extras,
+            keeps_tombstones,
+            is_keyed,
+            has_registry,
+            keeps_keys: is_keyed || settings.rejected_bytes,
+            has_arrival_times: settings.arrival_field.is_some(),
+        })
+    }
+
+    /// Returns the function that creates the source of each topic of a pattern.
+    fn factory(self, columns: usize, settings: SourceSettings, pushdown: Pushdown) -> Factory {
+        Arc::new(move |topic| {
+            let mut options = self.clone();
+            topic.clone_into(&mut options.client.topic);
+
+            let layout = self.layout(topic, columns, &settings, &pushdown).map_err(|error| error.message)?;
+            Ok(KafkaSource::new(Arc::new(options), Arc::new(layout), Vec::new()))
+        })
     }
 
     /// Returns the option, content and declaration of each column that follows the decoded fields.
@@ -161,6 +233,7 @@ impl KafkaSourceOptions {
             ("key_column", &self.key_column, key, key_type),
             ("timestamp_column", &self.timestamp_column, Extra::Timestamp, DataType::Timestamp),
             ("headers_column", &self.headers_column, headers, headers_type),
+            ("topic_column", &self.topic_column, Extra::Topic, DataType::Text),
             ("partition_column", &self.partition_column, Extra::Partition, DataType::Int),
             ("offset_column", &self.offset_column, Extra::Offset, DataType::Int),
             ("tombstone_column", &self.tombstone_column, Extra::Tombstone, DataType::Bool),
@@ -178,13 +251,21 @@ impl SourceConnector for KafkaSourceOptions {
     }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
-        let mut errors = self.client.check();
+        let mut errors = match Pattern::of(&self.client.topic) {
+            Ok(None) => self.client.check(),
+            Ok(Some(_)) => self.client.check_connection(),
+            Err(error) => [error].into_iter().chain(self.client.check_connection()).collect(),
+        };
         errors.extend(crate::start::check(self.start_at, self.start == Start::Latest));
         let mut columns = self.decode.check_for(self.source(self.schema_registry.as_ref())).unwrap_or_else(|invalid| {
             errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
             Vec::new()
         });
-        for (option, _, column) in self.extras() {
+        for (option, extra, column) in self.extras() {
+            if self.keyless && extra != Extra::Topic {
+                let message = "a deletion could not repeat this column of its row; remove it, or declare a key";
+                errors.push(OptionError::new(option, message));
+            }
             if column.name.is_empty() || columns.iter().any(|other| other.name == column.name) {
                 errors.push(OptionError::new(option, "choose a name that no other column of the source has"));
             }
@@ -211,7 +292,7 @@ impl SourceConnector for KafkaSourceOptions {
     }
 
     fn change_key(&self) -> Option<&[String]> {
-        (!self.key.is_empty()).then_some(&self.key[..])
+        (self.keyless || !self.key.is_empty()).then_some(&self.key[..])
     }
 
     fn add<'a>(
@@ -222,38 +303,21 @@ impl SourceConnector for KafkaSourceOptions {
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let mut registry = self.schema_registry.clone();
-        if let Some(registry) = &mut registry {
-            registry.subject.get_or_insert_with(|| format!("{}-value", self.client.topic));
-        }
-        let source = self.source(registry.as_ref()).on_error(settings.explicit_on_error());
-        let decoder = Decoder::for_source(&self.decode, source, pushdown).map_err(first_error)?;
-        let is_used = |column: usize| {
-            pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
-                || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))
-                || pushdown.event_time == Some(column)
-        };
-        let extras = self.extras().zip(columns.len() - self.extras().count()..);
-        let extras =
-            extras.map(|((_, extra, _), column)| if is_used(column) { extra } else { Extra::Unused }).collect();
-        let topic = self.client.topic.clone();
-        let is_keyed = !self.key.is_empty();
-        let has_upserts = is_keyed && !self.decode.format.is_some_and(Format::is_debezium);
-        let keeps_tombstones = has_upserts || self.tombstone_column.is_some();
-        let has_registry = registry.is_some();
-        let layout = Arc::new(Layout {
-            topic,
-            decoder,
-            extras,
-            keeps_tombstones,
-            is_keyed,
-            has_registry,
-            keeps_keys: is_keyed || settings.rejected_bytes,
-            has_arrival_times: settings.arrival_field.is_some(),
-        });
-        let fields = field_names(columns, &self.key);
+        let count = columns.len();
+        let layout = Arc::new(self.layout(&self.client.topic, count, &settings, pushdown)?);
+        let mut fields = field_names(columns, &self.key);
+        fields.extend(self.keyless.then(|| squall::CHANGE.to_owned()));
+
         let options = Arc::new(self.clone());
-        Ok(topology
-            .source(id, settings, move || task::KafkaSource::new(options.clone(), layout.clone(), fields.clone())))
+        let Some(pattern) = Pattern::of(&self.client.topic)? else {
+            let create = move || KafkaSource::new(options.clone(), layout.clone(), fields.clone());
+            return Ok(topology.source(id, settings, create));
+        };
+
+        let factory = self.clone().factory(count, settings.clone(), pushdown.clone());
+        let width = layout.width();
+        let create =
+            move || TopicsSource::new(options.clone(), pattern.clone(), fields.clone(), width, factory.clone());
+        Ok(topology.source(id, settings, create))
     }
 }

@@ -9,6 +9,11 @@ pub(super) fn partition_of(id: &str) -> Result<i32, std::num::ParseIntError> {
     id.rsplit('/').next().unwrap_or_default().parse()
 }
 
+/// Returns the topic that a split's ID names.
+pub(super) fn topic_of(id: &str) -> &str {
+    id.rsplit_once('/').map_or(id, |(topic, _)| topic)
+}
+
 /// The next offset to read, and the log to which that offset refers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored")]
@@ -27,6 +32,9 @@ pub(super) struct Position {
     pub last: Option<Fingerprint>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<Read>,
+    /// Whether the topic was deleted without unread messages, so that another topic with its name is no loss.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
 }
 
 /// Summarizes the messages that were read from one log. A newer message among their offsets belongs to another log.
@@ -55,6 +63,8 @@ enum Stored {
         epoch: Option<i32>,
         last: Option<Fingerprint>,
         read: Option<Read>,
+        #[serde(default)]
+        is_final: bool,
     },
 }
 
@@ -62,7 +72,9 @@ impl From<Stored> for Position {
     fn from(stored: Stored) -> Self {
         match stored {
             Stored::Offset(offset) => Self::new(offset, None),
-            Stored::Position { offset, topic_id, epoch, last, read } => Self { offset, topic_id, epoch, last, read },
+            Stored::Position { offset, topic_id, epoch, last, read, is_final } => {
+                Self { offset, topic_id, epoch, last, read, is_final }
+            }
         }
     }
 }
@@ -92,7 +104,7 @@ impl Fingerprint {
 impl Position {
     /// Creates a position from which nothing has been read.
     pub(super) fn new(offset: i64, topic_id: Option<String>) -> Self {
-        Self { offset, topic_id, epoch: None, last: None, read: None }
+        Self { offset, topic_id, epoch: None, last: None, read: None, is_final: false }
     }
 
     /// Returns the timestamp that the messages of a rewritten log probably exceed, and the first offset that was read.
@@ -128,7 +140,7 @@ mod tests {
         let json = r#"{"offset":9,"topic_id":"id","epoch":4,"last":{"offset":7,"timestamp":1500,"bytes":8}}"#;
         assert_eq!(
             position(json),
-            Position { offset: 9, topic_id: Some("id".to_owned()), epoch: Some(4), last: Some(LAST), read: None }
+            Position { epoch: Some(4), last: Some(LAST), ..Position::new(9, Some("id".to_owned())) }
         );
         assert_eq!(serde_json::to_string(&position(json)).unwrap(), json);
     }

@@ -500,6 +500,8 @@ impl Reader<'_> {
         for (number, partition) in self.partitions.iter_mut().filter(|(_, it)| !it.ended) {
             if *partition.position.topic_id.get_or_insert_with(|| id.clone()) != id {
                 outdated.push(*number);
+            } else {
+                partition.position.is_final = false;
             }
         }
         if outdated.is_empty() {
@@ -512,7 +514,12 @@ impl Reader<'_> {
             self.monitor.topic()
         );
         for number in outdated {
-            self.lose(number, &cause, 0, 0, highs.get(&number).copied().unwrap_or_default());
+            let high = highs.get(&number).copied().unwrap_or_default();
+            if self.partitions.get(&number).is_some_and(|it| it.position.is_final) {
+                self.resume(number, 0, high);
+            } else {
+                self.lose(number, &cause, 0, 0, high);
+            }
         }
         self.restart_fetching();
         Ok(true)
@@ -534,8 +541,14 @@ impl Reader<'_> {
             partition.ended = true;
             return;
         }
+        self.resume(number, resume, high);
+    }
+
+    /// Continues at an offset of the present log, which ends at `high`.
+    fn resume(&mut self, number: i32, offset: i64, high: i64) {
+        let Some(partition) = self.partitions.get_mut(&number) else { return };
         partition.stop = partition.stop.map(|stop| stop.min(high));
-        let resumed = lock(&shared.topic).position(number, resume);
+        let resumed = lock(&self.monitor.shared.topic).position(number, offset);
         partition.is_identified = resumed.topic_id.is_some();
         partition.check = Check::Done;
         self.reposition(number, |position| *position = resumed);

@@ -8,7 +8,7 @@ use squall_component::source::ReplayedSplit;
 use squall_types::past::Past;
 
 use super::monitor::{Offsets, PROBE_SETTINGS, find_offsets};
-use super::position::{Position, partition_of};
+use super::position::{Position, partition_of, topic_of};
 use super::{KafkaSourceOptions, Start};
 use crate::kafka::ClientOptions;
 use crate::kafka::client::Detached;
@@ -90,6 +90,23 @@ pub(super) fn plan(
         bounds.stops.insert(number, split.end.offset);
     }
     Ok(bounds)
+}
+
+/// Checks that a replay needs no message of a deleted topic's partition.
+pub(super) fn check_deleted(split: &ReplayedSplit<Position>, since: Option<Timestamp>) -> Result {
+    let newest = split.end.horizon().map(|read| Timestamp::from_millis(read.newest));
+    let Some(newest) = newest.filter(|newest| since.is_none_or(|since| since <= *newest)) else { return Ok(()) };
+
+    let topic = topic_of(&split.id);
+    let next = format!("to accept a shorter history, pass --since with a time after {newest}");
+    Err(format!("the topic `{topic}` has been deleted; {next}").into())
+}
+
+/// Replays nothing of a partition.
+pub(super) fn skip(split: &mut ReplayedSplit<Position>) {
+    split.start = Some(split.end.clone());
+    split.records = 0;
+    split.stops_itself = true;
 }
 
 /// Returns the offset from which a partition is replayed.

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use squall::metrics::{Counter, Gauge};
+use squall::metrics::Counter;
 use squall::{
     Discovery, HealthReporter, Logger, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle,
     SpoutContext, SpoutWaker, Timestamp,
@@ -19,6 +19,7 @@ use squall_types::lock;
 
 use super::chunk::Layout;
 use super::position::{Fingerprint, Position, partition_of};
+use super::reporting::{Lag, Reporting};
 use super::{KafkaSourceOptions, reader, replay};
 use crate::OnLoss;
 use crate::facts::NEW_START_SETTING;
@@ -100,7 +101,7 @@ pub(super) struct Shared {
     logger: Logger,
     /// The tombstones that were skipped.
     pub tombstones: Counter,
-    lag: Gauge,
+    lag: Lag,
     /// Each kind of problem has its own reporter, so that the end of one does not hide another.
     pub connection_health: HealthReporter,
     pub commit_health: HealthReporter,
@@ -166,7 +167,8 @@ pub(super) enum Event {
 /// The state of a partition, as reported to the runtime.
 struct Reported {
     split: SplitHandle,
-    next: i64,
+    /// The position after the last batch.
+    position: Position,
     /// The end of the partition, if all messages before it have been read.
     drained: Option<i64>,
     caught_up: bool,
@@ -182,6 +184,14 @@ impl Reported {
     }
 }
 
+/// A partition whose topic is no longer read.
+pub(super) struct Abandoned {
+    pub number: i32,
+    pub position: Position,
+    pub is_paused: bool,
+}
+
+/// The source of one topic.
 pub(super) struct KafkaSource {
     options: Arc<KafkaSourceOptions>,
     layout: Arc<Layout>,
@@ -199,7 +209,7 @@ struct Running {
     numbers: BTreeMap<usize, i32>,
     records: usize,
     reader: JoinHandle<()>,
-    stop: Sender<()>,
+    stop: Option<Sender<()>>,
     /// Disconnects when the threads have stopped.
     stopped: Receiver<()>,
 }
@@ -207,6 +217,99 @@ struct Running {
 impl KafkaSource {
     pub(super) fn new(options: Arc<KafkaSourceOptions>, layout: Arc<Layout>, fields: Vec<String>) -> Self {
         Self { options, layout, fields, bounds: replay::Bounds::default(), running: None }
+    }
+
+    /// Refuses a replay whose new start would skip messages.
+    pub(super) fn check_start(&self, context: &SpoutContext<'_>) -> Result {
+        // An unchanged age also selects later messages as time passes, so only an edited start is refused.
+        if self.bounds.is_start_later && context.setting(NEW_START_SETTING)? == Some(true) {
+            return Err("the new start is later than the first message that the pipeline has read; pass --since TIME \
+                        to accept a shorter history"
+                .into());
+        }
+        Ok(())
+    }
+
+    /// Starts the threads.
+    pub(super) fn start(&mut self, reporting: &Reporting) -> Result {
+        let waker = reporting.waker.clone();
+        let (jobs, events) = pool::ordered(pool::budget(reporting.tasks), move || waker.wake())?;
+        let ((stop, stop_signal), (stopped_signal, stopped)) =
+            (crossbeam_channel::bounded(0), crossbeam_channel::bounded::<()>(0));
+        let shared = Arc::new(Shared {
+            options: self.options.clone(),
+            found: Mutex::default(),
+            assigned: Mutex::default(),
+            topic: Mutex::default(),
+            identifying: Mutex::default(),
+            answered: Mutex::new(Instant::now()),
+            changed: AtomicBool::new(false),
+            connected: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
+            stop: stop_signal,
+            logger: reporting.logger.clone(),
+            tombstones: reporting.tombstones.clone(),
+            lag: reporting.lag(),
+            connection_health: reporting.health.sibling(),
+            commit_health: reporting.health.sibling(),
+            fetch_health: reporting.health.sibling(),
+            losses: reporting.losses.clone(),
+            registry_health: reporting.health.sibling(),
+            waker: reporting.waker.clone(),
+        });
+        // The schema registry is first asked for the schema of a message.
+        if self.options.schema_registry.is_some() {
+            shared.registry_health.await_proof();
+        }
+
+        let (for_reader, layout) = (shared.clone(), self.layout.clone());
+        let reader = thread::Builder::new().name("kafka-reader".to_owned()).spawn(move || {
+            reader::run(&for_reader, layout, jobs);
+            drop(stopped_signal);
+        })?;
+        let (partitions, numbers) = Default::default();
+        self.running =
+            Some(Running { shared, events, partitions, numbers, records: 0, reader, stop: Some(stop), stopped });
+        Ok(())
+    }
+
+    /// Tells the threads to stop, without waiting for them.
+    pub(super) fn request_stop(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.stop = None;
+        }
+    }
+
+    /// Closes the source of a deleted topic. A position is final if no message was known to follow it.
+    pub(super) fn abandon(mut self) -> Vec<(SplitHandle, Abandoned)> {
+        let Some(running) = &self.running else { return Vec::new() };
+        let assigned = std::mem::take(&mut *lock(&running.shared.assigned));
+        running.shared.lag.set(0);
+
+        let mut partitions = Vec::new();
+        for ((&number, reported), assigned) in running.partitions.iter().zip(assigned.values()) {
+            let is_final = reported.position.offset >= assigned.end;
+            let position = Position { is_final, ..reported.position.clone() };
+            partitions.push((reported.split, Abandoned { number, position, is_paused: assigned.paused }));
+        }
+
+        self.close();
+        partitions
+    }
+
+    /// Returns `true` if the last request for the topic has succeeded.
+    pub(super) fn is_connected(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.shared.connected.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn has_no_partitions(&self) -> bool {
+        self.running.as_ref().is_none_or(|running| running.partitions.is_empty())
+    }
+
+    /// Returns whether the topic has the partition that a split's ID names, or `None` until the brokers have answered.
+    pub(super) fn has_found(&self, id: &str) -> Option<bool> {
+        let count = lock(&self.running.as_ref()?.shared.found).len();
+        (count > 0).then(|| partition_of(id).is_ok_and(|number| (number as usize) < count))
     }
 
     fn running(&mut self) -> Result<&mut Running> {
@@ -234,11 +337,11 @@ impl Running {
         let is_healthy = self.shared.is_healthy();
         let mut all = lock(&self.shared.assigned);
         for (reported, assigned) in self.partitions.values_mut().zip(all.values_mut()) {
-            assigned.next = reported.next;
+            assigned.next = reported.position.offset;
             let distance = |from: i64, to: i64| (to - from).max(0).cast_unsigned();
             if let Some(stop) = assigned.stop {
                 let total = distance(assigned.from.offset, stop);
-                out.progress(reported.split, distance(assigned.from.offset, reported.next).min(total), total);
+                out.progress(reported.split, distance(assigned.from.offset, assigned.next).min(total), total);
             }
             let caught_up = is_healthy && reported.drained.zip(assigned.high).is_some_and(|(end, high)| high <= end);
             match (std::mem::replace(&mut reported.caught_up, caught_up), caught_up) {
@@ -272,51 +375,8 @@ impl Source for KafkaSource {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
-        // An unchanged age also selects later messages as time passes, so only an edited start is refused.
-        if self.bounds.is_start_later && context.setting(NEW_START_SETTING)? == Some(true) {
-            return Err("the new start is later than the first message that the pipeline has read; pass --since TIME \
-                        to accept a shorter history"
-                .into());
-        }
-
-        let waker = context.waker();
-        let (jobs, events) = pool::ordered(pool::budget(context.tasks()), move || waker.wake())?;
-        let ((stop, stop_signal), (stopped_signal, stopped)) =
-            (crossbeam_channel::bounded(0), crossbeam_channel::bounded::<()>(0));
-        let shared = Arc::new(Shared {
-            options: self.options.clone(),
-            found: Mutex::default(),
-            assigned: Mutex::default(),
-            topic: Mutex::default(),
-            identifying: Mutex::default(),
-            answered: Mutex::new(Instant::now()),
-            changed: AtomicBool::new(false),
-            connected: AtomicBool::new(false),
-            stalled: AtomicBool::new(false),
-            stop: stop_signal,
-            logger: context.logger(),
-            tombstones: context.counter("tombstones"),
-            lag: context.summed_gauge("lag"),
-            connection_health: context.health(),
-            commit_health: context.health(),
-            fetch_health: context.health(),
-            losses: Losses::new(self.options.on_loss, context),
-            registry_health: context.health(),
-            waker: context.waker(),
-        });
-        // The schema registry is first asked for the schema of a message.
-        if self.options.schema_registry.is_some() {
-            shared.registry_health.await_proof();
-        }
-
-        let (for_reader, layout) = (shared.clone(), self.layout.clone());
-        let reader = thread::Builder::new().name("kafka-reader".to_owned()).spawn(move || {
-            reader::run(&for_reader, layout, jobs);
-            drop(stopped_signal);
-        })?;
-        let (partitions, numbers) = Default::default();
-        self.running = Some(Running { shared, events, partitions, numbers, records: 0, reader, stop, stopped });
-        Ok(())
+        self.check_start(context)?;
+        self.start(&Reporting::new(self.options.on_loss, context))
     }
 
     fn discover(&mut self) -> Result<Discovery<Position>> {
@@ -345,10 +405,11 @@ impl Source for KafkaSource {
         let end = lock(&shared.found).get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
         let stop = replayed.or(shared.options.bounded.then_some(end));
         let next = from.offset;
+        let position = from.clone();
         lock(&shared.assigned)
             .insert(number, Assigned { from, stop, paused: false, next, acked: next, end, high: None });
         let (drained, caught_up, batches, remembered) = Default::default();
-        running.partitions.insert(number, Reported { split, next, drained, caught_up, batches, remembered });
+        running.partitions.insert(number, Reported { split, position, drained, caught_up, batches, remembered });
         running.numbers.insert(split.index(), number);
         running.notify_reader();
         Ok(())
@@ -365,7 +426,7 @@ impl Source for KafkaSource {
             match event {
                 Event::Records(batch, messages, position) => {
                     running.records += batch.records();
-                    partition.next = position.offset;
+                    partition.position.clone_from(&position);
                     if batch.records() > 0 {
                         (partition.drained, partition.caught_up) = (None, false);
                         partition.remembered += messages.len();
@@ -376,7 +437,7 @@ impl Source for KafkaSource {
                 Event::Drained => {
                     // The last offsets may have no messages.
                     let end = lock(&running.shared.assigned).get(&number).map_or(0, |assigned| assigned.end);
-                    partition.drained = Some(partition.next.max(end));
+                    partition.drained = Some(partition.position.offset.max(end));
                 }
                 Event::Blocked => partition.drained = None,
                 Event::Finished => {
@@ -417,7 +478,10 @@ impl Source for KafkaSource {
         let (_, messages) = partition.batches.iter().rfind(|(position, _)| position == end)?;
         let last = *messages.get(records.checked_sub(1)?)?;
         if messages.get(records) == Some(&last) {
-            // A change event has given two rows. Repeating the first has no effect.
+            // A change event has given two rows. Repeating the first has no effect, unless it retracts one of equal rows.
+            if self.options.keyless {
+                return None;
+            }
             // Without the last message, an epoch that lags behind a new leader would look like a truncation.
             return Some(Position { offset: last.offset, last: None, epoch: None, ..end.clone() });
         }

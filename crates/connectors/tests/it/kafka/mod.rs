@@ -7,6 +7,7 @@ mod epochs;
 mod losses;
 mod oauth;
 mod options;
+mod patterns;
 mod sink;
 mod soak;
 mod source;
@@ -49,6 +50,11 @@ fn source_and_sink() {
         source::added_partitions_are_read_from_their_beginning,
     );
     run_cases!(&kafka;
+        patterns::matching_topics_are_read_once_across_a_crash,
+        patterns::later_topics_are_read_from_their_beginning,
+        patterns::a_topic_that_was_read_to_its_end_may_be_deleted,
+        patterns::a_topic_that_is_deleted_unread_is_a_loss,
+        source::no_retraction_is_repeated_after_a_crash,
         source::back_pressure_does_not_evict_the_consumer,
         source::a_full_fetch_queue_does_not_stall_reading,
         source::pausing_a_partition_neither_loses_nor_repeats,

@@ -17,7 +17,7 @@ use crate::job::{Job, id_lines, ids};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn produce(kafka: &Kafka, topic: &str, partition: i32, ids: Range<i64>) {
+pub fn produce(kafka: &Kafka, topic: &str, partition: i32, ids: Range<i64>) {
     kafka.kcat(&["-P", "-t", topic, "-p", &partition.to_string()], id_lines(ids));
 }
 
@@ -40,7 +40,7 @@ fn committed(kafka: &Kafka, group: &str, topic: &str) -> Option<i64> {
     }
 }
 
-fn wait_for_ids(job: &Job, expected: impl IntoIterator<Item = i64>) {
+pub fn wait_for_ids(job: &Job, expected: impl IntoIterator<Item = i64>) {
     let expected = Vec::from_iter(expected);
     job.wait_until(&format!("{} rows", expected.len()), |job| job.rows().len() >= expected.len());
     let mut found = ids(&job.rows());
@@ -343,6 +343,21 @@ pub fn a_keyed_topic_is_read_as_changes(kafka: &Kafka) {
             [json!({ "id": 1, "at": 0, "squall.change": null }), json!({ "id": 1, "at": 1, "squall.change": 1 })];
         assert_eq!(job.rows(), rows, "{format}");
     }
+}
+
+/// Each update gives two rows, and a checkpoint can fall between them.
+pub fn no_retraction_is_repeated_after_a_crash(kafka: &Kafka) {
+    kafka.create_topic("retractions", 1);
+    let update = |id: i64| json!({ "op": "u", "before": { "id": 2 * id }, "after": { "id": 2 * id + 1 } });
+    kafka.kcat(&["-P", "-t", "retractions"], String::from_iter((0..200).map(|id| format!("{}\n", update(id)))));
+
+    let mut job = reader(kafka, "retractions", json!({ "format": "debezium-json", "keyless": true, "bounded": true }));
+    job.spec.shows_changes = true;
+    for _ in 0..6 {
+        job.interrupt();
+    }
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()), Vec::from_iter(0..400));
 }
 
 pub fn an_ambiguous_decimal_holds_the_source(kafka: &Kafka) {

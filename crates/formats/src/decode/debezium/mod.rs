@@ -20,6 +20,12 @@ use crate::schema::Selection;
 
 type Changed = (Vec<Value>, Change);
 
+const NEEDS_OLD_ROW: &str = "the table has no key, so the event needs the whole old row in `before`; declare a key, or \
+                             in PostgreSQL set REPLICA IDENTITY FULL";
+const SHARED_TRUNCATION: &str = "the truncation would also remove the rows of the source's other tables; give a table \
+                                 that can be truncated its own source";
+const OMITS_VALUE: &str = "the new row omits a value, and a table without a key has no earlier row to take it from";
+
 /// Returns the paths within an event from which a field is read. Only the key is read from `before`.
 fn event_paths(paths: &[Vec<String>], is_key: bool) -> impl Iterator<Item = Vec<String>> {
     let images = once("after").chain(is_key.then_some("before"));
@@ -67,16 +73,22 @@ impl Decoder {
         let lacks_key = key.is_none() && self.plan.key.as_ref().is_some_and(Vec::is_empty);
 
         let changes = match event.get("op").map(|op| op.trim_matches('"')) {
+            Some(op @ ("c" | "r" | "u" | "d")) if self.plan.is_keyless => self.whole_rows(op, &event)?,
             Some("c" | "r" | "u" | "d") if lacks_key => {
                 return Err("the message has no key; name the columns that identify a row as the key".to_owned());
             }
             Some(op @ ("c" | "r" | "u" | "d")) if is_mongodb(&event) => vec![self.document(op, &event, key)?],
             Some("c" | "r" | "u") => self.upserted(&event)?,
             Some("d") => vec![self.image(event.get("before").ok_or("the deletion has no `before`")?, true, None)?],
+            Some("t") if self.plan.has_several_tables => return Err(SHARED_TRUNCATION.to_owned()),
             Some("t") => vec![(vec![Value::Null; self.plan.names.len()], Change::Truncate)],
             Some(other) => return Err(format!("the event has the unknown `op` {}", quote(other))),
             None => return Err("the record has no `op`, so it is not a change event; check `format`".to_owned()),
         };
+
+        if changes.is_empty() {
+            out.skipped(None);
+        }
 
         let extra = &self.row[self.plan.names.len()..];
         for (row, change) in changes {
@@ -94,6 +106,38 @@ impl Decoder {
         let key = self.plan.key.as_deref().unwrap_or_default();
         let moved = old.filter(|(old, _)| key.iter().any(|&field| old[field] != new.0[field]));
         Ok(moved.into_iter().chain([new]).collect())
+    }
+
+    /// Converts an event of a table without a key. An update that changes no declared field gives no row.
+    fn whole_rows(&mut self, op: &str, event: &Members<'_>) -> Result<Vec<Changed>, String> {
+        if matches!(op, "c" | "r") {
+            let after = event.get("after").ok_or("the event has no `after`")?;
+            let (row, Change::Upsert) = self.whole_image(after)? else { return Err(OMITS_VALUE.to_owned()) };
+            return Ok(vec![(row, Change::Upsert)]);
+        }
+
+        let (old, Change::Upsert) = self.whole_image(event.get("before").ok_or(NEEDS_OLD_ROW)?)? else {
+            return Err(NEEDS_OLD_ROW.to_owned());
+        };
+        if op == "d" {
+            return Ok(vec![(old, Change::Retract)]);
+        }
+
+        let (mut new, change) = self.whole_image(event.get("after").ok_or("the event has no `after`")?)?;
+        if let Change::Partial { unchanged, .. } = change {
+            for field in unchanged {
+                new[field] = old[field].clone();
+            }
+        }
+        Ok(if old == new { Vec::new() } else { vec![(old, Change::Retract), (new, Change::Upsert)] })
+    }
+
+    /// Converts all fields of a row, or of a document of MongoDB.
+    fn whole_image(&mut self, json: &str) -> Result<Changed, String> {
+        match json::string(json) {
+            Some(document) => self.image(&document, false, Some(Encoding::ExtendedJson)),
+            None => self.image(json, false, None),
+        }
     }
 
     /// Converts an event of MongoDB, whose documents are strings of Extended JSON.
