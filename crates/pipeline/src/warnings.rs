@@ -24,6 +24,7 @@ pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> 
         warnings.extend(open_windows(component));
         warnings.extend(daily_window(component));
         warnings.extend(ending_clock(component));
+        warnings.extend(feedback(pipeline, component));
 
         let of_sql = pipeline.notes.get(&component.id).into_iter().flat_map(squall_sql::Notes::warnings);
         warnings.extend(of_sql.map(|warning| format!("in `{}`, {warning}", component.id)));
@@ -33,6 +34,22 @@ pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> 
         warnings.push(CHOOSE_DIALECT.to_owned());
     }
     warnings
+}
+
+/// Warns of a sink whose target matches the pattern of a source before it.
+fn feedback(pipeline: &Pipeline, sink: &Component) -> Option<String> {
+    let target = sink.sink_facts()?.target?.name;
+    let reads_target = |source: &&Component| {
+        let pattern = source.source_facts().and_then(|facts| regex::Regex::new(&facts.pattern?).ok());
+        source.type_name == sink.type_name && pattern.is_some_and(|pattern| pattern.is_match(&target))
+    };
+    let source = pipeline.upstream(sink).find(reads_target)?;
+
+    Some(format!(
+        "`{}` writes `{target}`, which matches the pattern of `{}`; on one server, its rows would be read again \
+         without end, so narrow the pattern",
+        sink.id, source.id
+    ))
 }
 
 fn ignored_order(component: &Component) -> Option<String> {

@@ -189,6 +189,25 @@ fn a_file_that_fits_only_the_first_revision_runs_until_it_is_reset() {
 }
 
 #[test]
+fn each_version_of_a_list_of_values_is_written_once() {
+    let folder = Project::new();
+    let script = |values: &str| {
+        format!(
+            "CREATE TABLE o (n INT) WITH ('connector' = 'filesystem', 'path' = 'out', 'squall.path' = 'out.jsonl',
+               'format' = 'json'); INSERT INTO o VALUES {values}"
+        )
+    };
+    let written = || Vec::from_iter(folder.rows().iter().map(|row| row["n"].as_i64().unwrap()));
+
+    for (values, flags) in
+        [("(1), (2)", ""), ("(1),  (2)", ""), ("(1), (2)", "--rebuild"), ("(0), (1), (3)", ""), ("(7)", "")]
+    {
+        folder.run(&script(values), flags, 0);
+    }
+    assert_eq!(written(), [1, 2, 0, 1, 3, 7]);
+}
+
+#[test]
 fn a_stop_discards_a_rebuild() {
     let project = Project::new();
     project.feed(&[r#"{"shop":"a","cents":10}"#; 3]);

@@ -1,4 +1,4 @@
-//! Kafka URLs in `squall sql` and `squall new --from`.
+//! Commands that read Kafka.
 
 use serde_json::json;
 use squall_test_servers::{Kafka, SchemaRegistry};
@@ -54,4 +54,22 @@ fn a_kafka_url_is_sampled_and_read() {
             assert!(error.contains(cause) && !error.contains("hunter2"), "{error}");
         }
     }
+}
+
+#[test]
+fn a_change_that_matches_no_row_is_reported() {
+    let kafka = Kafka::start();
+    kafka.create_topic("log", 1);
+    let script = format!(
+        "CREATE TABLE t (n INT) WITH ('connector' = 'kafka', 'topic' = 'log', 'format' = 'debezium-json',
+           'properties.bootstrap.servers' = '{}', 'scan.bounded.mode' = 'latest-offset'); SELECT * FROM t",
+        kafka.brokers()
+    );
+    let run = |event: &str| {
+        kafka.kcat(&["-P", "-t", "log"], event);
+        Folder::with(&[("t.sql", &script)]).run("run t.sql", 0).1
+    };
+
+    assert!(run(r#"{"op":"d","before":{"n":1}}"#).contains("SQ9014"));
+    assert!(!run(r#"{"op":"c","after":{"n":1}}"#).contains("SQ9014"));
 }

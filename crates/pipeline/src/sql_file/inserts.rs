@@ -61,7 +61,15 @@ pub(super) fn convert(
         };
 
         let from = result.columns[index].data_type;
-        let Some(value) = cast(position_name(index), from, *declared) else {
+        let mut value = position_name(index);
+        if declared.is_as_flink && result.is_window_time(index) {
+            // Flink's last instant of a window is a whole millisecond.
+            value = format!("date_trunc('millisecond', {value})");
+        }
+
+        let literal = (insert.is_constant && from == DataType::Text)
+            .then(|| format!("CAST({value} AS {})", declared.cast_name()));
+        let Some(value) = cast(value, from, *declared).or(literal) else {
             let message =
                 format!("column {} of the query has type {from}, but `{name}` has type {declared}", index + 1);
             let help = "columns are matched by position; reorder them, or add a CAST";

@@ -6,6 +6,7 @@
 pub(crate) mod advice;
 mod aliases;
 mod connectors;
+mod constants;
 mod inserts;
 mod json_forms;
 mod nodes;
@@ -57,6 +58,7 @@ fn read(text: &str, problems: &mut Problems) -> Script {
         aliases::keep_case(&mut script);
     }
     topics::split(&mut script);
+    constants::add_inputs(&mut script);
     script
 }
 

@@ -262,6 +262,10 @@ fn event_time(table: &Table, reading: &Reading, settings: Settings, options: &mu
         options.warnings.push("ignores its WATERMARK, because a database table is not in the order of time".to_owned());
         return None;
     }
+    if reading.kind == SourceKind::Keyless {
+        options.warnings.push("ignores its WATERMARK, because only rows with a PRIMARY KEY have versions".to_owned());
+        return None;
+    }
 
     let is_computed =
         matches!(column.kind, ColumnKind::Computed(_)) || reading.expressions.contains_key(&column.name.text);

@@ -11,9 +11,7 @@ pub(super) const MAX_TOPICS: usize = 64;
 /// Splits the tables that can be split. The connector refuses the lists that remain.
 pub(super) fn split(script: &mut Script) {
     let mut room = MAX_TOPICS;
-    for mut table in std::mem::take(&mut script.tables) {
-        list_alternatives(&mut table);
-
+    for table in std::mem::take(&mut script.tables) {
         let list = table.option("topic").map(|topic| topic.value.text.as_str()).filter(|text| text.contains(';'));
         let topics =
             BTreeSet::from_iter(list.unwrap_or_default().split(';').map(str::trim).filter(|it| !it.is_empty()));
@@ -30,23 +28,6 @@ pub(super) fn split(script: &mut Script) {
 
         script.views.push(View { name: table.name, query, is_materialized: false });
         script.tables.extend(parts);
-    }
-}
-
-/// Replaces a `topic-pattern` that only lists names, such as `(a|b\.c)`, with that list.
-fn list_alternatives(table: &mut Table) {
-    if table.option("topic").is_some() {
-        return;
-    }
-    let Some(option) = table.options.iter_mut().find(|option| option.key.text == "topic-pattern") else { return };
-
-    let pattern = option.value.text.trim_start_matches('^').trim_end_matches('$');
-    let pattern = pattern.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(pattern);
-
-    let is_literal = |letter: char| letter.is_ascii_alphanumeric() || "-_|".contains(letter);
-    if pattern.replace("\\.", "_").chars().all(is_literal) {
-        option.value.text = pattern.replace("\\.", ".").replace('|', ";");
-        "topic".clone_into(&mut option.key.text);
     }
 }
 

@@ -8,6 +8,10 @@ use crate::document::Item;
 use crate::sql_file::options::{Options, quantity};
 use crate::sql_file::syntax::ast::{Table, Word};
 
+const NULL_NAME: &str = "partition.default-name";
+/// The value with which Flink names the folder of null.
+const FLINKS_NULL: &str = "__DEFAULT_PARTITION__";
+
 /// Writes the type and the location. `complete` turns the path into a pattern or a folder.
 fn locate(options: &mut Options<'_>, complete: impl Fn(&str) -> String) {
     let Word { text, span } = options.require(&["path"]);
@@ -51,6 +55,9 @@ pub(super) fn source(table: &Table, options: &mut Options<'_>) -> Reading {
         }
     }
 
+    // The decoder takes both for null.
+    options.choice(&[NULL_NAME], &[FLINKS_NULL, "__HIVE_DEFAULT_PARTITION__"]);
+
     let partitions = partition_columns(table, options);
     let mut fields = Vec::from_iter(table.physical());
     let in_folders = Vec::from_iter(fields.extract_if(.., |(column, _)| partitions.contains(&column.name.text)));
@@ -79,7 +86,11 @@ pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Writing {
     let partitions = partition_columns(table, options);
     if !partitions.is_empty() {
         options.set("partition_by", partitions);
+        if table.is_as_flink() {
+            options.set("null_partition", FLINKS_NULL);
+        }
     }
+    options.copy(&[NULL_NAME], "null_partition");
     if options.choice(&["sink.partition-commit.policy.kind"], &["success-file"]).is_some() {
         options.warnings.push("writes no _SUCCESS files; each file appears only when it is complete".to_owned());
     }

@@ -108,14 +108,11 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
         reading.kind = SourceKind::Updating;
         shape::set_source_key(table, options);
         if table.key.is_empty() && format.is_change_log() {
-            // Debezium's key is that of the table, whichever columns are declared here.
-            options.set("key", vec![KEY_COLUMN]);
-            options.set("key_column", KEY_COLUMN);
-            options.set("key_type", "bytes");
-            reading.has_hidden_fields = true;
+            options.set("keyless", true);
+            reading.kind = SourceKind::Keyless;
 
-            let warning = "has no PRIMARY KEY, so rows whose messages have the same key replace each other, and a message \
-                           without a key is an error; declare the columns that identify a row as its PRIMARY KEY";
+            let warning = "has no PRIMARY KEY, so each event must have the whole old row, and must not be sent twice; \
+                           declare the columns that identify a row as its PRIMARY KEY";
             options.warnings.push(warning.to_owned());
         } else if table.key.is_empty() {
             shape::refuse_missing_key(table, options);
@@ -252,6 +249,7 @@ fn read_metadata(table: &Table, column: &Column, reading: &mut Reading, options:
             options.set("key_type", declared.to_string());
             ("key_column", declared.data_type)
         }
+        "topic" if table.option("topic-pattern").is_some() => ("topic_column", DataType::Text),
         "topic" => {
             reading.expressions.insert(name, literal(&options.require(&["topic"]).text));
             return;

@@ -30,14 +30,24 @@ pub(super) fn connect(options: &mut Options<'_>) {
         options.require(&["properties.bootstrap.servers", "properties.bootstrap.server", "bootstrap_servers"]);
     options.set("brokers", &brokers);
 
-    let help = "create a table for each topic, and combine them with UNION ALL";
-    let has_pattern = options.get(&["topic-pattern"]).is_some();
-    let topic = if has_pattern { Word::default() } else { options.require(&["topic"]) };
-    if topic.text.contains(';') {
-        let message = format!("only a source without a key can list topics, and a file can list {MAX_TOPICS}");
-        options.refuse(&topic.span, message, help);
-    }
-    options.unsupported("topic-pattern", "list the topics, as in 'a|b'; a pipeline does not discover new ones");
+    let topic = match options.text(&["topic-pattern"]).cloned() {
+        Some(pattern) => {
+            options.unsupported("topic", "remove it, or remove 'topic-pattern'");
+            if pattern.text.is_empty() {
+                options.refuse(&pattern.span, "the pattern is empty", "write one such as 'orders-.*'");
+            }
+            // Flink matches the whole name.
+            Word::new(format!("^(?:{})$", pattern.text), &pattern.span)
+        }
+        None => {
+            let topic = options.require(&["topic"]);
+            if topic.text.contains(';') {
+                let message = format!("only a source without a key can list topics, and a file can list {MAX_TOPICS}");
+                options.refuse(&topic.span, message, "in a source, write 'topic-pattern' = 'a|b'");
+            }
+            topic
+        }
+    };
     options.set("topic", &topic);
 
     secure(options);

@@ -11,6 +11,8 @@ pub(crate) enum SourceKind {
     #[default]
     Appending,
     Updating,
+    /// A change log whose rows are identified by all their columns.
+    Keyless,
     Lookup,
 }
 

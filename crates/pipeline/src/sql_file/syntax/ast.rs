@@ -264,4 +264,6 @@ pub(crate) struct Insert {
     /// Empty if the statement lists no columns.
     pub columns: Vec<Word>,
     pub query: Sql,
+    /// Whether the statement reads no table, so that its text and its NULLs are literals.
+    pub is_constant: bool,
 }

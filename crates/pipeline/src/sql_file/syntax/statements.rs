@@ -135,7 +135,7 @@ impl Cursor<'_> {
         let has_columns = self.sees("(") && !["( SELECT", "( WITH", "( ("].iter().any(|start| self.sees(start));
         let columns = if has_columns { self.list(Self::name)? } else { Vec::new() };
 
-        script.inserts.push(Insert { table, columns, query: self.query()? });
+        script.inserts.push(Insert { table, columns, query: self.query()?, is_constant: false });
         Some(())
     }
 
@@ -150,7 +150,12 @@ impl Cursor<'_> {
             options.push(Property::implied("print-identifier", name.clone()));
         }
 
-        script.inserts.push(Insert { table: name.clone(), columns: Vec::new(), query: self.query()? });
+        script.inserts.push(Insert {
+            table: name.clone(),
+            columns: Vec::new(),
+            query: self.query()?,
+            is_constant: false,
+        });
         let syntax = if self.dialect == Some(Dialect::Arroyo) { Syntax::Arroyo } else { Syntax::Flink };
         script.tables.push(Table { name, options, syntax, dialect: self.dialect, ..Table::default() });
         Some(())
@@ -208,7 +213,7 @@ impl Cursor<'_> {
             self.query()?
         };
 
-        script.inserts.push(Insert { table: name.clone(), columns: Vec::new(), query });
+        script.inserts.push(Insert { table: name.clone(), columns: Vec::new(), query, is_constant: false });
         self.clauses(script, Table { name, syntax: Syntax::RisingWave, ..Table::default() })
     }
 
@@ -245,7 +250,12 @@ impl Cursor<'_> {
                 self.expect("TABLE")?;
                 table.options.push(Property::implied("table.name", self.string()?));
             } else if self.accept("AS") {
-                script.inserts.push(Insert { table: table.name.clone(), columns: Vec::new(), query: self.query()? });
+                script.inserts.push(Insert {
+                    table: table.name.clone(),
+                    columns: Vec::new(),
+                    query: self.query()?,
+                    is_constant: false,
+                });
                 break;
             } else if self.accept("PARTITIONED BY") {
                 table.partitions = self.list(Self::name)?;

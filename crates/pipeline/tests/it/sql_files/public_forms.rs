@@ -61,6 +61,32 @@ fn partitioned_files_are_written_and_read_again() {
     let file = fs::read_dir(lake.path().join("shop=a%2Fb/hour=7")).unwrap().next().unwrap().unwrap();
     assert_eq!(fs::read_to_string(file.path()).unwrap(), "1\n");
     assert_eq!(run(&format!("{table} CREATE TABLE o {CSV_OUT} AS SELECT * FROM lake"), ""), [",2,8", "a/b,1,7"]);
+
+    assert!(lake.path().join("shop=__HIVE_DEFAULT_PARTITION__/hour=8").is_dir());
+    run(&format!("{FLINK} {write}"), ",3,9\n");
+    assert!(lake.path().join("shop=__DEFAULT_PARTITION__/hour=9").is_dir());
+}
+
+#[test]
+fn flinks_window_time_is_a_whole_millisecond() {
+    let script = format!(
+        "{FLINK} CREATE TABLE s (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) {CSV_IN};
+         CREATE TABLE o (last TIMESTAMP(6), n BIGINT) {CSV_OUT};
+         INSERT INTO o SELECT window_time, COUNT(*) FROM TABLE(TUMBLE(TABLE s, DESCRIPTOR(ts), INTERVAL '1' MINUTE))
+         GROUP BY window_start, window_end, window_time"
+    );
+    assert_eq!(run(&script, "2026-03-01 00:00:05\n"), ["2026-03-01 00:00:59.999,1"]);
+}
+
+#[test]
+fn constant_rows_are_inserted() {
+    let table = format!("CREATE TABLE o (name STRING, age INT, paid DECIMAL(5, 2)) {CSV_OUT};");
+    let inserts = "INSERT INTO o VALUES ('it''s', 35, 1.5), ('b', NULL, 2); INSERT INTO o (age) SELECT 1 + 2;
+                   INSERT INTO o VALUES ('c', NULL, NULL)";
+
+    for dialect in ["", FLINK] {
+        assert_eq!(run(&format!("{dialect} {table} {inserts}"), ""), [",3,", "b,,2.00", "c,,", "it's,35,1.50"]);
+    }
 }
 
 #[test]
@@ -70,9 +96,13 @@ fn other_forms_are_accepted() {
     assert!(valid(&by_arrival).outline().warnings.concat().contains("ignores its WATERMARK"));
 
     let names = |text: &str| Vec::from_iter(valid(text).outline().components.into_iter().map(|it| it.name));
-    let listed = topic("", "").replace("'topic' = 't'", "'topic-pattern' = '(a|b\\.c)'") + "SELECT k FROM s";
-    assert!(["s-a", "s-b_c"].iter().all(|source| names(&listed).contains(&(*source).to_owned())));
-    assert!(parse(&listed.replace("(a|", "(a.*|")).err().unwrap().to_string().contains("does not discover"));
+    let matched = topic("", "").replace("'topic' = 't'", "'topic-pattern' = '(a.*|b)'") + "SELECT k FROM s";
+    assert!(names(&matched).contains(&"s".to_owned()));
+    let copied =
+        matched.replace("SELECT k FROM s", &topic("", "").replace("TABLE s", "TABLE o").replace("'t'", "'all'"));
+    let warnings = valid(&format!("{copied} INSERT INTO o SELECT * FROM s")).outline().warnings.concat();
+    assert!(warnings.contains("`o` writes `all`, which matches the pattern of `s`"), "{warnings}");
+    assert!(parse(&matched.replace("(a", "((a")).err().unwrap().to_string().contains("invalid regular expression"));
 
     let unquoted = "SET state.checkpoints.dir = s3a://bucket/checkpoints;";
     assert!(names(&format!("{unquoted} {timed} SELECT k FROM s; SELECT n FROM s")).contains(&"select-2".to_owned()));
@@ -144,6 +174,6 @@ fn a_change_log_without_a_primary_key_gets_a_warning() {
         valid(&script).outline().warnings.concat()
     };
 
-    assert!(warnings("").contains("have the same key replace each other"));
+    assert!(warnings("").contains("must have the whole old row"));
     assert!(!warnings("PRIMARY KEY (k) NOT ENFORCED").contains("PRIMARY KEY"));
 }

@@ -6,13 +6,15 @@ use super::dialect::FLINK;
 use super::results::{CSV_IN, CSV_OUT, run};
 use super::valid;
 
-/// Debezium's events, each after its key.
-const CHANGES_OF_EQUAL_ROWS: &str = r#"{"id":1}={"op":"c","after":{"id":1,"n":5}}
-{"id":2}={"op":"c","after":{"id":2,"n":5}}
-{"id":3}={"op":"c","after":{"id":3,"n":5}}
-{"id":4}={"op":"c","after":{"id":4,"n":5}}
-{"id":3}={"op":"u","after":{"id":3,"n":6}}
-{"id":4}={"op":"d","before":{"id":4}}
+/// Debezium's events, each after its key. The last deletion has overtaken its row.
+const CHANGES_OF_EQUAL_ROWS: &str = r#"{"shop":1}={"op":"c","after":{"id":1,"n":5}}
+{"shop":1}={"op":"c","after":{"id":2,"n":5}}
+{"shop":1}={"op":"c","after":{"id":3,"n":5}}
+={"op":"c","after":{"id":4,"n":5}}
+{"shop":1}={"op":"u","before":{"id":3,"n":5},"after":{"id":3,"n":6}}
+={"op":"d","before":{"id":4,"n":5}}
+={"op":"d","before":{"id":5,"n":7}}
+={"op":"c","after":{"id":5,"n":7}}
 "#;
 
 #[test]
@@ -44,6 +46,10 @@ fn topics_are_read_as_in_flink_and_arroyo() {
     let both = "'connector' = 'kafka', 'topic' = 'raw;as.json'";
     let sums = read("id INT, topic STRING METADATA", both, "SELECT topic, sum(id) FROM t GROUP BY topic");
     assert_eq!(sums, ["as.json,30", "raw,15"]);
+
+    // A pattern must match the whole name, so `o` is not `log`.
+    let pattern = r"'connector' = 'kafka', 'topic-pattern' = 'r.w|\w+\.json|o'";
+    assert_eq!(read("id INT, topic STRING METADATA", pattern, "SELECT topic, sum(id) FROM t GROUP BY topic"), sums);
 
     // The table has no key, and its rows differ only in a column that it does not declare.
     let log = format!(
