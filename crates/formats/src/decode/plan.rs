@@ -119,7 +119,6 @@ impl Plan {
         let used_of = |data_type| -> Vec<usize> {
             (0..paths.len()).filter(|field| is_used(field) && converters[*field].data_type == data_type).collect()
         };
-        let has_trees = !used_of(DataType::Json).is_empty() || converters.iter().any(has_parts);
         let local_times =
             zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
         // The times of rows that the filter drops are part of the input's order too.
@@ -131,8 +130,7 @@ impl Plan {
         let (folders, in_records) = by_origin(&fields, is_used);
         let (early, late) = in_records.into_iter().partition(is_early);
         let presence = presence(&fields, &paths, source);
-        let all_fields = Vec::from_iter(0..paths.len());
-        let key_fields = if source.is_keyless { &all_fields } else { key.as_deref().unwrap_or_default() };
+        let key_fields = if source.is_keyless { (0..paths.len()).collect() } else { key.clone().unwrap_or_default() };
         Ok(Self {
             format,
             is_default_format: options.format.is_none(),
@@ -147,10 +145,10 @@ impl Plan {
             presence,
             messages: Coverage::of_messages(),
             local_times,
-            has_trees,
+            has_trees: !used_of(DataType::Json).is_empty() || converters.iter().any(has_parts),
             schemas,
-            selection: selection(format, &split_paths, key_fields),
-            decimals: Decimals::new(options.decimal_encoding, source.holds, &converters, &split_paths, key_fields),
+            selection: selection(format, &split_paths, &key_fields),
+            decimals: Decimals::new(options.decimal_encoding, source.holds, &converters, &split_paths, &key_fields),
             holds: source.holds,
             split_paths,
             has_registry: source.registry.is_some(),

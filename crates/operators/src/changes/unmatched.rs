@@ -21,7 +21,7 @@ pub(super) struct Unmatched {
 
 impl Unmatched {
     pub(super) fn new(context: &BoltContext<'_>) -> Self {
-        Self { since: BTreeMap::new(), is_raised: false, clock: context.clock().clone(), health: context.health() }
+        Self { since: BTreeMap::new(), is_raised: false, clock: context.clock(), health: context.health() }
     }
 
     pub(super) fn add(&mut self, row: &[Value]) {

@@ -263,6 +263,7 @@ impl<'a> Binder<'a> {
     fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
         let mut tests = self.trace_all(subject.into_iter().chain(arms.iter().map(|arm| &arm.condition)))?;
         self.widen_compared(&mut tests)?;
+        self.localize_compared(&mut tests);
         self.prepare_comparison(&mut tests, span);
         let subject = subject.map(|_| tests.remove(0).0);
 
@@ -338,6 +339,7 @@ impl<'a> Binder<'a> {
 
     /// Prepares the comparison of the first operand, which is `expr`, with the others.
     fn compared(&mut self, expr: &Ast, mut all: Vec<Traced>) -> Result<Vec<Operand>, SqlError> {
+        self.localize_compared(&mut all);
         self.prepare_comparison(&mut all, expr.span());
 
         let tested = all.remove(0);

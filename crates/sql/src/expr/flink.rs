@@ -67,11 +67,12 @@ impl Binder<'_> {
         Ok(Some(self.finish(result)))
     }
 
-    /// Converts an instant to the session's zone if it is compared with a value that names a local time.
-    pub(super) fn localize_compared(&self, operands: &mut [Traced; 2]) {
+    /// Converts instants to the session's zone if they are compared with a value that names a local time.
+    pub(super) fn localize_compared(&self, operands: &mut [Traced]) {
         let Some(zone) = &self.env.functions.zone else { return };
 
-        if operands.iter().filter(|operand| flink::zone::is_instant(&typed(operand))).count() == 1 {
+        let instants = operands.iter().filter(|operand| flink::zone::is_instant(&typed(operand))).count();
+        if (1..operands.len()).contains(&instants) {
             for operand in operands {
                 operand.0 = zone.to_local(typed(operand)).operand;
             }
@@ -146,6 +147,10 @@ impl Binder<'_> {
         }
 
         let value = self.bind_traced(inner)?;
+        if typed(&value).kind() == Some(Kind::Real) {
+            let error = SqlError::new("Flink's cast of a FLOAT's text to a number is not supported", value.0.span);
+            return Err(error.help("Flink skips the text only in some expressions; cast directly, or append || ''"));
+        }
         if typed(&value).kind().is_some_and(Kind::is_number) {
             return Ok(Some(value));
         }
@@ -172,14 +177,18 @@ impl Binder<'_> {
             return Ok(None);
         };
 
-        let cast = |from: &Typed, to| flink::cast::cast(from, value.1.nested(), to, *kind == CastKind::TryCast);
-        let result = match &self.env.functions.zone {
-            Some(zone) => zone.cast(typed(value), to, &cast)?,
-            None => cast(&typed(value), to)?,
-        };
+        let result = self.cast_in_zone(typed(value), value.1.nested(), to, *kind == CastKind::TryCast)?;
         // The default dialect converts the other types, such as JSON, and its result has the type that was named.
         self.next_origin = Origin::Narrow(to.narrow());
         Ok(result.map(|result| result.operand))
+    }
+
+    fn cast_in_zone(&self, value: Typed, nested: Option<DataType>, to: Kind, lenient: bool) -> flink::Compiled {
+        let cast = |from: &Typed, to| flink::cast::cast(from, nested, to, lenient);
+        match &self.env.functions.zone {
+            Some(zone) => zone.cast(value, to, &cast),
+            None => cast(&value, to),
+        }
     }
 
     /// Gives a literal such as `TIMESTAMP '2026-01-31 12:00:00.5'` as many places as it has.
@@ -207,18 +216,20 @@ impl Binder<'_> {
             );
             return Err(error.help("cast them to one type"));
         }
-        if let Some(zone) = &self.env.functions.zone {
-            zone.unify(&mut values);
-        }
 
-        // `IF` has the precision of its first timestamp.
-        if let [first, second] = &mut values[..]
-            && let (Some(to @ Kind::Time(Narrow::Local(_))), Some(Kind::Time(Narrow::Local(_)))) =
-                (first.kind(), second.kind())
-            && operator == "if"
-            && let Some(converted) = flink::cast::cast(second, None, to, false)?
+        // `IF` has the type of its first timestamp.
+        if let ("if", [first, second]) = (operator, &mut values[..])
+            && let (Some(to @ Kind::Time(_)), Some(Kind::Time(_))) = (first.kind(), second.kind())
+            && let Some(converted) = self.cast_in_zone(second.clone(), None, to, false)?
         {
             *second = converted;
+        }
+        if let Some(zone) = &self.env.functions.zone {
+            if operator != "coalesce" {
+                let span = Span::union_iter(values.iter().map(|value| value.operand.span));
+                flink::zone::refuse_mixed(operator, values.iter().map(|value| value.narrow), span)?;
+            }
+            zone.unify(&mut values);
         }
 
         let is_case = operator.eq_ignore_ascii_case("case") || operator == "if";

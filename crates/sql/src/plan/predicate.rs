@@ -5,6 +5,7 @@ use squall_types::DataType;
 
 use super::clauses::unparenthesized;
 use super::window::MAX_INTERVAL;
+use crate::functions::flink::zone;
 use crate::{Environment, Expr, Scope, SqlError};
 
 /// A timestamp column plus a number of microseconds.
@@ -50,8 +51,12 @@ impl Predicate {
         let can_be_key = |operand: &Expr| operand.data_type() != DataType::Interval;
         let mut operand =
             |syntax| Some((crate::bind(syntax, scope, env).ok().filter(can_be_key)?.or_column(), canonical(syntax)));
+        // Only the test converts between an instant and a local time.
+        let is_converted = |[(a, _), (b, _)]: &[(Expr, String); 2]| {
+            env.functions.zone.is_some() && zone::are_mixed([a.narrow(), b.narrow()].into_iter())
+        };
         let equality = match comparisons.as_slice() {
-            [(a, BinaryOperator::Eq, b)] => operand(a).zip(operand(b)).map(Into::into),
+            [(a, BinaryOperator::Eq, b)] => operand(a).zip(operand(b)).map(Into::into).filter(|it| !is_converted(it)),
             _ => None,
         };
         let bound = |(a, op, b): &(&ast::Expr, BinaryOperator, &ast::Expr)| {

@@ -188,6 +188,10 @@ impl Planner<'_> {
             for ((column, output), (other, source)) in
                 columns.iter_mut().zip(&mut outputs).zip(branch.plan.columns.iter().zip(&branch.outputs))
             {
+                if self.catalog.env.functions.zone.is_some() {
+                    let types = [output.narrow, source.narrow].into_iter();
+                    is_valid &= self.check(flink::zone::refuse_mixed(operation, types, source.span)).is_some();
+                }
                 is_valid &= self.check(widen(column, output, other.data_type, source, operation)).is_some();
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender};
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::metadata::MetadataTopic;
 use regex::Regex;
 use squall::HealthReporter;
 use squall_types::lock;
@@ -147,7 +148,7 @@ impl Lister {
         let metadata = metadata.map_err(|_| link.unreachable())?;
         link.succeeded();
 
-        let names = metadata.topics().iter().map(|topic| topic.name());
+        let names = metadata.topics().iter().map(MetadataTopic::name);
         Ok(names.filter(|name| self.pattern.matches(name)).map(str::to_owned).collect())
     }
 }

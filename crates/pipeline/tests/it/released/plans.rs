@@ -10,7 +10,7 @@ use std::process::Command;
 use serde::Deserialize;
 use serde_json::Value;
 use squall_connectors::facts::OptionRole;
-use squall_control::edit::{Choices, Facts, History, Node, PLAN, Plan, Position, Repeat, Role, review};
+use squall_control::edit::{Choices, Facts, History, Node, PLAN, Plan, Position, Repeat, Replay, Role, review};
 use squall_pipeline::{Submitted, option_schemas};
 use squall_types::topology::rebuild::Writes;
 use squall_types::topology::{StateLayout, Topology};
@@ -93,8 +93,8 @@ fn agrees(supplied: &Facts, own: &Facts) -> bool {
             || supplied.position == Position::Unknown
             || own.history == History::Snapshot)
         && (supplied.repeat == own.repeat || supplied.repeat == Repeat::Unknown)
-        && (supplied.replay, supplied.keeps_positions, supplied.is_path)
-            == (own.replay, own.keeps_positions, own.is_path)
+        && (supplied.replay == own.replay || (supplied.replay, own.replay) == (Replay::Never, Replay::Whole))
+        && (supplied.keeps_positions, supplied.is_path) == (own.keeps_positions, own.is_path)
 }
 
 /// Returns `true` if a node has no target, although its connector has an option that names one.

@@ -337,13 +337,14 @@ pub(super) fn compare(call: &Call<'_>) -> Compiled {
     })))
 }
 
-/// Compiles `IN` for floats of one type. Flink looks a list of constants up in a set, where 0 and -0 differ.
+/// Compiles `IN` for floats of one type. Flink looks a `FLOAT` up in a set of constants, where 0 and -0 differ.
 pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
     let is_float = |arg: &Typed| arg.operand.ty == Type::Float;
     if !call.args.iter().all(is_float) {
         return Ok(None);
     }
-    let is_set = call.args.len() > 2 && call.args[1..].iter().all(|item| item.operand.is_constant());
+    let is_constant = call.args.len() > 2 && call.args[1..].iter().all(|item| item.operand.is_constant());
+    let is_set = is_constant && call.args[0].kind() == Some(Kind::Real);
 
     let operand = combine(call.operands(), Type::Bool, call.span, |nodes| {
         Node::call(move |row| {
@@ -383,7 +384,7 @@ pub(super) fn extreme(call: &Call<'_>) -> Compiled {
                 if value.is_null() {
                     return Ok(value);
                 }
-                if best.is_null() || total_order(&value, &best) == better {
+                if best.is_null() || signed_order(&value, &best) == better {
                     best = value;
                 }
             }
@@ -391,6 +392,14 @@ pub(super) fn extreme(call: &Call<'_>) -> Compiled {
         })
     });
     Ok(Some(Typed { operand, narrow }))
+}
+
+/// Orders values with -0 below 0.
+fn signed_order(a: &Value, b: &Value) -> Ordering {
+    match (a, b) {
+        (Value::Float(a), Value::Float(b)) if !a.is_nan() && !b.is_nan() => a.total_cmp(b),
+        _ => total_order(a, b),
+    }
 }
 
 /// Compiles the quotient of a sum that has not wrapped around and its count.

@@ -44,6 +44,24 @@ pub(crate) fn is_instant(value: &Typed) -> bool {
     matches!(value.kind(), Some(Kind::Time(Narrow::Instant(_))))
 }
 
+/// Returns `true` if some types are instants and others are local times.
+pub(crate) fn are_mixed(mut types: impl Iterator<Item = Narrow> + Clone) -> bool {
+    types.clone().any(|it| matches!(it, Narrow::Instant(_))) && types.any(|it| matches!(it, Narrow::Local(_)))
+}
+
+/// Refuses an operation on both kinds of time. Flink converts them by their order and precision, or not at all.
+pub(crate) fn refuse_mixed(
+    operation: &str,
+    types: impl Iterator<Item = Narrow> + Clone,
+    span: Span,
+) -> Result<(), SqlError> {
+    if !are_mixed(types) {
+        return Ok(());
+    }
+    let message = format!("in a zone other than UTC, {operation} cannot combine TIMESTAMP and TIMESTAMP_LTZ");
+    Err(SqlError::new(message, span).help("cast them to one type"))
+}
+
 impl SessionZone {
     pub fn named(name: &str) -> Result<Self, SqlError> {
         let rules = Zone::compile(name).map_err(|error| error.at(Span::empty()))?;
@@ -110,7 +128,7 @@ impl SessionZone {
             "from_unixtime" => self.format_seconds(entry, call),
             "unix_timestamp" => Ok(entry.compile(&call)?.map(|seconds| self.parsed_seconds(seconds))),
             "greatest" | "least" | "timestampdiff" => {
-                self.unify(&mut call.args);
+                refuse_mixed(call.name, call.args.iter().map(|arg| arg.narrow), call.span)?;
                 entry.compile(&call)
             }
             _ => entry.compile(&call),
