@@ -128,7 +128,7 @@ impl CallBolt {
         let mut open = Vec::from_iter(rows.iter().enumerate());
         for _ in 0..MAX_ROUNDS {
             open.retain(|(number, row)| {
-                calls.evaluate(*number, || self.transformer.run(&row.values, |_| Ok(()))).is_none()
+                calls.evaluate_row(*number, || self.transformer.run(&row.values, |_| Ok(()))).is_none()
             });
             if open.is_empty() {
                 return Ok(calls);
@@ -160,7 +160,7 @@ impl CallBolt {
             result = keeps_result.then(|| output.values().collect());
             Ok(())
         };
-        match calls.evaluate(number, || self.transformer.run(&row.values, emit)).ok_or("a call has no result")? {
+        match calls.evaluate_row(number, || self.transformer.run(&row.values, emit)).ok_or("a call has no result")? {
             Ok(()) => self.transformer.reject_pairs(out),
             Err(reason) => {
                 self.transformer.reject(&row.values, &reason, out);

@@ -33,9 +33,7 @@ impl Precomputation {
 
         let mut expressions = Vec::new();
         for item in &transform.items {
-            if let Item::Expr(expr) = item {
-                expressions.push(expr.clone());
-            }
+            expressions.extend(precomputed(item).cloned());
         }
 
         if expressions.is_empty() {
@@ -92,6 +90,14 @@ impl Precompute for Precomputation {
     }
 }
 
+/// Returns the expression of an item if a source computes it. Only the reader numbers its rows.
+fn precomputed(item: &Item) -> Option<&Expr> {
+    match item {
+        Item::Expr(expr) if !expr.is_arrival() => Some(expr),
+        _ => None,
+    }
+}
+
 /// Returns the work that remains of `transform` for a row that ends with the results of its [`Precomputation`].
 pub(crate) fn remainder(transform: &Transform) -> Transform {
     let mut remainder = Transform { steps: Vec::new(), ..transform.clone() };
@@ -99,7 +105,7 @@ pub(crate) fn remainder(transform: &Transform) -> Transform {
     // The first appended field only marks the row.
     let mut column = transform.input.len();
     for item in &mut remainder.items {
-        if matches!(item, Item::Expr(_)) {
+        if precomputed(item).is_some() {
             column += 1;
             *item = Item::Column(column);
         }

@@ -1,6 +1,7 @@
 //! The file source and its options.
 
 use std::collections::VecDeque;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{mem, thread};
@@ -63,6 +64,10 @@ pub struct FileSourceOptions {
     #[serde(skip)]
     precompute: Option<Arc<dyn Precompute>>,
 }
+
+// Released programs may rely on these. Only `precompute` lacks them, and nothing changes it once it is set.
+impl UnwindSafe for FileSourceOptions {}
+impl RefUnwindSafe for FileSourceOptions {}
 
 impl<'de> Deserialize<'de> for FileSourceOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

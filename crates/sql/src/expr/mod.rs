@@ -162,7 +162,7 @@ pub struct Expr {
     is_marked: bool,
     data_type: DataType,
     columns: BTreeSet<usize>,
-    /// `None` for a column that has no name in the query.
+    /// `None` for a column that has no name in the query, and for the arrival number.
     tree: Option<Arc<tree::Tree>>,
 }
 
@@ -170,6 +170,17 @@ impl Expr {
     /// Creates an expression that reads one column.
     pub fn column(index: usize, data_type: DataType) -> Self {
         Self { node: Node::Column(index), is_marked: false, data_type, columns: BTreeSet::from([index]), tree: None }
+    }
+
+    /// Creates the expression for a row's arrival number, which `read` returns.
+    pub(crate) fn arrival(read: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
+        let node = Node::call(move |_| Ok(Value::Int(read())));
+        Self { node, is_marked: false, data_type: DataType::Int, columns: BTreeSet::new(), tree: None }
+    }
+
+    /// Returns `true` for a row's [arrival number](crate::physical::set_arrival_number), which depends on no column.
+    pub fn is_arrival(&self) -> bool {
+        self.tree.is_none() && self.columns.is_empty()
     }
 
     /// Returns the type of the result.

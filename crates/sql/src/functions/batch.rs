@@ -32,10 +32,14 @@ pub struct BatchCalls {
 }
 
 impl BatchCalls {
-    /// Runs `evaluate` for a row of the batch. Its expressions can read the known outcomes. Returns `None` if they need
-    /// another one.
-    pub fn evaluate<T>(&mut self, row: usize, evaluate: impl FnOnce() -> T) -> Option<T> {
+    /// Like [`evaluate`](Self::evaluate), for the row at a position in the batch. Each row has its own random values.
+    pub fn evaluate_row<T>(&mut self, row: usize, evaluate: impl FnOnce() -> T) -> Option<T> {
         self.row = row;
+        self.evaluate(evaluate)
+    }
+
+    /// Runs `evaluate`, whose expressions can read the known outcomes. Returns `None` if they need another one.
+    pub fn evaluate<T>(&mut self, evaluate: impl FnOnce() -> T) -> Option<T> {
         ACTIVE.set(Some(std::mem::take(self)));
         let result = evaluate();
         *self = ACTIVE.take().unwrap_or_default();

@@ -4,26 +4,24 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use squall_types::Value;
-
 use super::nodes::{Kind, Plan, Time};
 use super::transform::{Item, Transform};
-use crate::Environment;
+use crate::{Environment, Expr};
 
 thread_local! {
     /// Compiled items are shared between threads and get only the row, so the number is kept for each thread.
     static NUMBER: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Sets the value of [`Item::Arrival`] for the next row. It must grow with each row of a task.
+/// Sets the arrival number of the next row. It must grow with each row of a task.
 #[inline]
 pub fn set_arrival_number(number: i64) {
     NUMBER.set(number);
 }
 
-#[inline]
-pub(super) fn number(is_negated: bool) -> Value {
-    Value::Int(if is_negated { -NUMBER.get() } else { NUMBER.get() })
+/// Returns the item that reads the number. With `is_negated`, later rows have smaller numbers.
+pub(super) fn item(is_negated: bool) -> Item {
+    Item::Expr(Expr::arrival(move || if is_negated { -NUMBER.get() } else { NUMBER.get() }))
 }
 
 /// Returns `true` if arrival breaks the ties of an order by `key`, for `work`.
@@ -61,7 +59,7 @@ impl Transform {
 
 fn reads_arrival(item: &Item) -> bool {
     match item {
-        Item::Arrival { .. } => true,
+        Item::Expr(expr) => expr.is_arrival(),
         Item::Filtered(_, item) => reads_arrival(item),
         Item::Packed(items, _) => items.iter().any(reads_arrival),
         _ => false,

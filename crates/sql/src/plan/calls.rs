@@ -219,7 +219,7 @@ impl Binder<'_> {
             && !self.distinct
             && arrival::breaks_ties(time.role, time.updates, self.name, self.env)
         {
-            items.push(Item::Arrival { is_negated: order.starts_descending() });
+            items.push(arrival::item(order.starts_descending()));
             order = order.then(false, false).unwrap_or_default();
         }
         Ok((Function::Pick { order, is_last: self.name == "last_value" }, Item::Packed(items, 1), data_type))

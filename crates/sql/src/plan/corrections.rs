@@ -111,7 +111,7 @@ fn copies(item: &Item, partial: &Columns) -> Option<bool> {
     let is_free = |expr: &Expr| expr.columns().iter().all(|column| !partial.contains(column));
     match item {
         Item::Column(column) => Some(partial.contains(column)),
-        Item::Constant(_) | Item::Arrival { .. } => Some(false),
+        Item::Constant(_) => Some(false),
         Item::Expr(expr) => is_free(expr).then_some(false),
         Item::Float(item) | Item::Number(_, item) | Item::Shifted(item, _) | Item::Json(item) => copies(item, partial),
         Item::Filtered(condition, item) => copies(item, partial).filter(|_| is_free(condition)),

@@ -213,11 +213,6 @@ pub enum Item {
     Converted(DataType, DataType, Box<Item>),
     /// A list of the items, or null if one of the first so many is null. It is the argument of some aggregates.
     Packed(Vec<Item>, usize),
-    /// The row's [arrival number](super::physical::set_arrival_number).
-    Arrival {
-        /// Whether later rows have smaller numbers.
-        is_negated: bool,
-    },
 }
 
 impl From<Expr> for Item {
@@ -280,8 +275,8 @@ impl Item {
     /// Replaces each column, expression and constant. An expression must stay one.
     pub(super) fn rewrite(&self, leaf: &mut dyn FnMut(&Self) -> Self) -> Self {
         match self {
+            Self::Expr(expr) if expr.is_arrival() => self.clone(),
             Self::Column(_) | Self::Expr(_) | Self::Constant(_) => leaf(self),
-            Self::Arrival { .. } => self.clone(),
             Self::Float(item) => Self::Float(Box::new(item.rewrite(leaf))),
             Self::Filtered(condition, item) => {
                 let condition = match leaf(&Self::Expr(condition.clone())) {
@@ -333,7 +328,6 @@ impl Item {
             Self::Column(column) => Ok(row[*column].clone()),
             Self::Expr(expr) => expr.eval(row).map_err(|error| error.to_string()),
             Self::Constant(value) => Ok(value.clone()),
-            Self::Arrival { is_negated } => Ok(super::arrival::number(*is_negated)),
             Self::Float(item) => item.eval(row).map(|value| value.as_f64().map_or(value, Value::Float)),
             Self::Filtered(condition, item) => {
                 if condition.test(row).map_err(|error| error.to_string())? {

@@ -242,12 +242,12 @@ impl OverNode<'_> {
         if let [(key, order)] = over.order.as_slice()
             && arrival::breaks_ties(input.time_of(key), input.updates, "ORDER BY", lowering.env)
         {
-            return Some(Item::Arrival { is_negated: order.descending });
+            return Some(arrival::item(order.descending));
         }
 
         // In any other order, Flink ranks the earlier row first.
         let keeps_first = lowering.env.is_flink() && !arrival::may_be_removed(input);
-        keeps_first.then_some(Item::Arrival { is_negated: false })
+        keeps_first.then(|| arrival::item(false))
     }
 
     /// Returns the operator's input as `keys, sort keys, tie breaker, stored columns`, and the names of all but the keys.
