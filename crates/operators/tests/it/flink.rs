@@ -153,8 +153,14 @@ fn is_same(own: &Value, flinks: &Value, sql_type: &str, has_sums: bool) -> bool 
             let numbers = own.parse::<f64>().ok().zip(flinks.parse::<f64>().ok());
             own == flinks || numbers.is_some_and(|(a, b)| a.total_cmp(&b).is_ne() && (a - b).abs() <= 1e-12 * b.abs())
         }
+        // The sign of a computed NaN depends on the processor.
+        (Value::Bytes(own), Value::Bytes(flinks)) if is_nan(own) => is_nan(flinks),
         _ => own == flinks,
     }
+}
+
+fn is_nan(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x7f | 0xff, 0xf8, 0, 0, 0, 0, 0, 0] | [0x7f | 0xff, 0xc0, 0, 0])
 }
 
 struct Table(Vec<String>);

@@ -13,6 +13,7 @@ use super::node::{Bound, Node, Operand, unsupported};
 use super::repeats::{Call, Repeats};
 use super::types::Type;
 use super::{Environment, Scope, cast, json_null, literal, members, nested, reshape, scalar_subquery};
+use crate::functions::flink::types::Kind;
 use crate::{Narrow, SqlError, functions};
 
 /// The way in which an operand was obtained.
@@ -262,7 +263,7 @@ impl<'a> Binder<'a> {
 
     fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
         let mut tests = self.trace_all(subject.into_iter().chain(arms.iter().map(|arm| &arm.condition)))?;
-        self.widen_compared(&mut tests)?;
+        self.widen_compared(&mut tests, Kind::first_common)?;
         self.localize_compared(&mut tests);
         self.prepare_comparison(&mut tests, span);
         let subject = subject.map(|_| tests.remove(0).0);
@@ -333,7 +334,7 @@ impl<'a> Binder<'a> {
     ) -> Result<Vec<Operand>, SqlError> {
         let mut all = vec![self.bind_traced(expr)?];
         all.extend(self.trace_all(others)?);
-        self.widen_compared(&mut all)?;
+        self.widen_compared(&mut all, Kind::common)?;
         self.compared(expr, all)
     }
 

@@ -96,13 +96,17 @@ impl Binder<'_> {
     }
 
     /// Converts numbers that are compared with a `FLOAT` to their common type, because its text is not its value.
-    pub(super) fn widen_compared(&self, operands: &mut [Traced]) -> Result<(), SqlError> {
+    pub(super) fn widen_compared(
+        &self,
+        operands: &mut [Traced],
+        common: fn(Kind, Kind) -> Option<Kind>,
+    ) -> Result<(), SqlError> {
         if !self.env.is_flink() || operands.iter().all(|operand| typed(operand).kind() != Some(Kind::Real)) {
             return Ok(());
         }
 
         let mut values = Vec::from_iter(operands.iter().map(typed));
-        flink::cast::to_common(&mut values, Kind::common)?;
+        flink::cast::to_common(&mut values, common)?;
         for (operand, value) in operands.iter_mut().zip(values) {
             operand.0 = value.operand;
         }

@@ -276,8 +276,8 @@ fn write(value: &Value, kind: Kind) -> Eval<CompactString> {
     Ok(match kind {
         Kind::Bool => if Bool::read(&(), value)? { "TRUE" } else { "FALSE" }.into(),
         Kind::Int(_) => Int::read(&(), value)?.to_compact_string(),
-        Kind::Real => float_text(&format_compact!("{:e}", double(value, kind)? as f32)),
-        Kind::Double => float_text(&format_compact!("{:e}", double(value, kind)?)),
+        Kind::Real => float_text(double(value, kind)? as f32),
+        Kind::Double => float_text(double(value, kind)?),
         Kind::Decimal(_, scale) => format_compact!("{:.1$}", Exact::read(&(), value)?, usize::from(scale)),
         Kind::Text { .. } => Text::read(&(), value)?.into(),
         Kind::Bytes => super::text::of_utf8(Bytes::read(&(), value)?).into(),

@@ -1,6 +1,8 @@
 //! Flink's arithmetic. Ints wrap around, floats follow IEEE 754, and a decimal that does not fit its type is NULL.
 
 use std::cmp::Ordering;
+use std::fmt::LowerExp;
+use std::str::FromStr;
 
 use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive as _};
 use compact_str::{CompactString, format_compact};
@@ -89,8 +91,18 @@ pub(super) fn fit_exact(number: Option<Decimal>, precision: u8, scale: u8) -> Va
     number.and_then(|it| it.round(scale.into())).filter(|it| it.fits(precision, scale)).map_or(Value::Null, Value::from)
 }
 
-/// Writes a float as Java does, from Rust's form with an exponent.
-pub(super) fn float_text(scientific: &str) -> CompactString {
+/// Returns a float's shortest digits, with an exponent. Of two that are equally close, Java takes the even one.
+fn even_digits<F: LowerExp + FromStr + PartialEq>(number: F) -> CompactString {
+    let shortest = format_compact!("{number:e}");
+    let places = shortest.split_once('.').and_then(|(_, rest)| rest.find('e')).unwrap_or_default();
+
+    let rounded = format_compact!("{number:.places$e}");
+    if rounded.parse::<F>().is_ok_and(|parsed| parsed == number) { rounded } else { shortest }
+}
+
+/// Writes a float as Java does.
+pub(super) fn float_text<F: LowerExp + FromStr + PartialEq>(number: F) -> CompactString {
+    let scientific = even_digits(number);
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific.replace("inf", "Infinity").into();
     };
@@ -308,23 +320,42 @@ pub(super) fn round(call: &Call<'_>) -> Compiled {
     })))
 }
 
-/// Compiles a comparison of which one side is a float. NaN is neither less than, equal to nor greater than a number.
-pub(super) fn compare(call: &Call<'_>) -> Compiled {
-    let [Some(left), Some(right)] = call.kinds()[..] else { return Ok(None) };
-    let kinds = match left.common(right) {
-        Some(Kind::Real) => [Kind::Real; 2],
-        Some(Kind::Double) => [left, right],
-        _ => return Ok(None),
-    };
-
-    let holds: fn(Option<Ordering>) -> bool = match call.name {
+fn comparison(operator: &str) -> fn(Option<Ordering>) -> bool {
+    match operator {
         "=" => |it| it.is_some_and(Ordering::is_eq),
         "<" => |it| it.is_some_and(Ordering::is_lt),
         "<=" => |it| it.is_some_and(Ordering::is_le),
         ">" => |it| it.is_some_and(Ordering::is_gt),
         ">=" => |it| it.is_some_and(Ordering::is_ge),
         _ => |it| it.is_none_or(Ordering::is_ne),
+    }
+}
+
+fn compare_rounded(call: &Call<'_>, scale: u8) -> Typed {
+    let holds = comparison(call.name);
+    strict(call, Kind::Bool, move |[a, b]| {
+        let rounded = |value| Exact::read(&(), value).map(|number| number.round(scale.into()));
+        Ok(Value::Bool(holds(Some(rounded(a)?.cmp(&rounded(b)?)))))
+    })
+}
+
+/// Compiles a comparison of floats or of long decimals. NaN is neither less than, equal to nor greater than a number.
+pub(super) fn compare(call: &Call<'_>) -> Compiled {
+    let [Some(left), Some(right)] = call.kinds()[..] else { return Ok(None) };
+    // Flink casts both sides of an equality to one type, which can have fewer digits than one of them.
+    let is_equality = matches!(call.name, "=" | "<>");
+    let has_more_places = |scale| [left, right].iter().any(|it| it.digits().is_some_and(|digits| digits.1 > scale));
+
+    let kinds = match if is_equality { left.first_common(right) } else { left.common(right) } {
+        Some(Kind::Real) => [Kind::Real; 2],
+        Some(Kind::Double) => [left, right],
+        Some(Kind::Decimal(_, scale)) if is_equality && has_more_places(scale) => {
+            return Ok(Some(compare_rounded(call, scale)));
+        }
+        _ => return Ok(None),
     };
+
+    let holds = comparison(call.name);
 
     // Against a decimal, NaN is the greatest number, and -0 is below 0.
     let is_total = kinds.iter().any(|kind| matches!(kind, Kind::Decimal(..)));

@@ -175,6 +175,8 @@ pub(super) fn extract(call: &Call<'_>) -> Result {
 pub(super) fn round(call: &Call<'_>) -> Result {
     /// 1970-01-04, the first Sunday after the epoch.
     const SUNDAY: i64 = 3 * DAY;
+    /// Before this year, Flink mixes the Julian calendar with the Gregorian one.
+    const GREGORIAN_YEAR: i16 = 1583;
 
     let is_floor = call.name == "FLOOR";
     let length = unit(call)?.length().filter(|length| length.months <= 12 && length.micros != 1);
@@ -193,6 +195,10 @@ pub(super) fn round(call: &Call<'_>) -> Result {
             // For longer units, Flink looks only at the date, which it rounds towards 1970.
             _ => Timestamp::from_micros(rounded / DAY * DAY),
         };
+
+        if !(1..=DAY).contains(&length.micros) && civil(at)?.year() < GREGORIAN_YEAR {
+            return Err(invalid_in_flink("rounding a date before 1583"));
+        }
 
         let floor = if length.months > 0 {
             let time = civil(at)?;

@@ -108,6 +108,8 @@ impl SessionZone {
             Kind::Time(Narrow::Instant(places)) if value.kind() != Some(Kind::Time(Narrow::None)) => {
                 Ok(cast(&value, Kind::Time(Narrow::Local(places)))?.map(|local| self.to_instant(local)))
             }
+            // Before 1970, the date of an instant is found in another way than that of a local time.
+            Kind::Date => cast(&Typed { narrow: value.narrow, ..self.to_local(value) }, to),
             _ => cast(&self.to_local(value), to),
         }
     }
