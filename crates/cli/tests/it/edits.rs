@@ -193,7 +193,8 @@ fn each_version_of_a_list_of_values_is_written_once() {
     let folder = Project::new();
     let script = |values: &str| {
         format!(
-            "CREATE TABLE o (n INT) WITH ('connector' = 'filesystem', 'path' = 'out', 'squall.path' = 'out.jsonl',
+            "SET 'pipeline.name' = 'seed';
+             CREATE TABLE o (n INT) WITH ('connector' = 'filesystem', 'path' = 'out', 'squall.path' = 'out.jsonl',
                'format' = 'json'); INSERT INTO o VALUES {values}"
         )
     };

@@ -19,9 +19,14 @@ fn position(items: &[Value], item: &Value) -> Option<usize> {
 /// Compiles the functions of an array and one item.
 pub(super) fn with_one(call: &Call<'_>) -> Compiled {
     let [list, item] = &call.args[..] else { return Ok(None) };
-    if list.operand.ty.item().is_none() {
-        return Ok(None);
+    let Some(item_type) = list.operand.ty.item() else { return Ok(None) };
+
+    // Flink casts a number to the type of the array's items.
+    let item = match (Kind::of(item_type, list.narrow), item.kind()) {
+        (Some(to), Some(from)) if to.is_number() && from.is_number() => super::cast::cast(item, None, to, false)?,
+        _ => None,
     }
+    .unwrap_or_else(|| item.clone());
     let operands = with_item(list.operand.clone(), item.operand.clone())?;
 
     type Body = fn(&[Value], Value) -> Eval<Value>;

@@ -357,8 +357,8 @@ pub(super) fn compare(call: &Call<'_>) -> Compiled {
 
     let holds = comparison(call.name);
 
-    // Against a decimal, NaN is the greatest number, and -0 is below 0.
-    let is_total = kinds.iter().any(|kind| matches!(kind, Kind::Decimal(..)));
+    // In an order with a decimal, NaN is the greatest number, and -0 is below 0.
+    let is_total = !is_equality && kinds.iter().any(|kind| matches!(kind, Kind::Decimal(..)));
     let positive_nan = |number: f64| if number.is_nan() { f64::NAN } else { number };
 
     Ok(Some(strict(call, Kind::Bool, move |[a, b]| {
