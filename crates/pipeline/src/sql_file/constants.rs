@@ -1,13 +1,10 @@
 //! Gives an input to each `INSERT` that reads no table, such as one with `VALUES`.
 //!
-//! The statement joins its rows with a source of one row. That source depends on the statement's text, so the rows are
-//! written once, and again after each edit of them.
+//! A query emits its constant rows itself, but a bolt must have an input. It gets a source that ends at once.
 
 use squall::DataType;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::syntax::ast::{Column, ColumnKind, Property, Script, Table, Word};
-use super::syntax::lexer::tokens;
 use super::text::{Sql, identifier};
 
 pub(super) fn add_inputs(script: &mut Script) {
@@ -16,11 +13,8 @@ pub(super) fn add_inputs(script: &mut Script) {
             continue;
         }
 
-        let words = Vec::from_iter(tokens(&insert.query.text).map(|token| token.text));
-        let hash = xxh3_64(words.join(" ").as_bytes()) >> 32;
-        let name = Word::new(format!("{}-values-{hash:08x}", insert.table.text), &insert.table.span);
-
-        let start = format!("SELECT constants.* FROM {} CROSS JOIN (\n", identifier(&name.text));
+        let name = Word::new(format!("{}-values", insert.table.text), &insert.table.span);
+        let start = format!("WITH squall_unused AS (SELECT * FROM {}) SELECT * FROM (\n", identifier(&name.text));
         let mut query = Sql::new(start, &insert.query.span);
         query.append(&insert.query).push("\n) AS constants");
         insert.query = query;
@@ -32,7 +26,7 @@ pub(super) fn add_inputs(script: &mut Script) {
     }
 }
 
-/// Returns a table with one row. Its column has the table's name, so that an edit does not take it for a renamed one.
+/// Returns a table with one row. Its column has the table's name, so that an edit cannot confuse two such sources.
 fn one_row(name: Word) -> Table {
     let options = [("connector", "datagen"), ("number-of-rows", "1")];
     let options = options.map(|(key, value)| Property::implied(key, Word::new(value, &name.span))).into();

@@ -207,7 +207,9 @@ fn insert_bolt<'a>(
 
     let first_input = |insert: &Insert| inputs[&insert.query.span.start].first().map_or("", |input| input.name);
     let siblings = Vec::from_iter(script.inserts.iter().filter(|other| other.table.is(table)));
-    let is_named_by_text = siblings.iter().filter(|other| first_input(other) == first_input(insert)).count() > 1;
+    let shares_input = siblings.iter().filter(|other| first_input(other) == first_input(insert)).count() > 1;
+    // A bolt counts the constant rows that it has emitted, so an edited list needs a new one.
+    let is_named_by_text = shares_input || insert.is_constant;
 
     let name = if is_named_by_text {
         let words = Vec::from_iter(tokens(&insert.query.text).map(|token| token.text));
