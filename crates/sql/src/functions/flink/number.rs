@@ -374,8 +374,8 @@ pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
     if !call.args.iter().all(is_float) {
         return Ok(None);
     }
-    let is_constant = call.args.len() > 2 && call.args[1..].iter().all(|item| item.operand.is_constant());
-    let is_set = is_constant && call.args[0].kind() == Some(Kind::Real);
+    let constants = call.args[1..].iter().filter(|item| item.operand.is_constant()).count();
+    let has_set = constants > 1 && call.args[0].kind() == Some(Kind::Real);
 
     let operand = combine(call.operands(), Type::Bool, call.span, |nodes| {
         Node::call(move |row| {
@@ -384,7 +384,7 @@ pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
 
             for node in &nodes[1..] {
                 match node.get(row)?.as_f64() {
-                    Some(item) if is_set && item.total_cmp(&tested).is_ne() => {}
+                    Some(item) if has_set && node.as_constant().is_some() && item.total_cmp(&tested).is_ne() => {}
                     Some(item) if item.partial_cmp(&tested).is_some_and(Ordering::is_eq) => return Ok(true.into()),
                     Some(_) => {}
                     None => result = Value::Null,
