@@ -368,14 +368,12 @@ pub(super) fn compare(call: &Call<'_>) -> Compiled {
     })))
 }
 
-/// Compiles `IN` for floats of one type. Flink looks a `FLOAT` up in a set of constants, where 0 and -0 differ.
+/// Compiles `IN` for floats of one type. NaN equals no item.
 pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
     let is_float = |arg: &Typed| arg.operand.ty == Type::Float;
     if !call.args.iter().all(is_float) {
         return Ok(None);
     }
-    let constants = call.args[1..].iter().filter(|item| item.operand.is_constant()).count();
-    let has_set = constants > 1 && call.args[0].kind() == Some(Kind::Real);
 
     let operand = combine(call.operands(), Type::Bool, call.span, |nodes| {
         Node::call(move |row| {
@@ -384,7 +382,6 @@ pub(super) fn is_listed(call: &Call<'_>) -> Compiled {
 
             for node in &nodes[1..] {
                 match node.get(row)?.as_f64() {
-                    Some(item) if has_set && node.as_constant().is_some() && item.total_cmp(&tested).is_ne() => {}
                     Some(item) if item.partial_cmp(&tested).is_some_and(Ordering::is_eq) => return Ok(true.into()),
                     Some(_) => {}
                     None => result = Value::Null,

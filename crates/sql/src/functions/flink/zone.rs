@@ -5,7 +5,7 @@ use squall_types::{Timestamp, Value};
 
 use super::table::Entry;
 use super::types::{Kind, Narrow, Typed};
-use super::{Call, Compiled, strict};
+use super::{Call, Compiled, invalid_in_flink, strict};
 use crate::SqlError;
 use crate::expr::types::Type;
 use crate::functions::calendar::{SECOND, Zone, shift};
@@ -32,6 +32,9 @@ const ZONE_LETTERS: [char; 6] = ['X', 'x', 'Z', 'z', 'V', 'O'];
 
 /// The first days of January and July 2026, on which a zone has its two offsets.
 const SEASONS: [i64; 2] = [1_767_225_600, 1_782_864_000];
+
+/// The start of 1900. Java's two kinds of time zone give earlier instants different offsets.
+const FIRST_OFFSET: i64 = -2_208_988_800;
 
 /// A zone other than UTC.
 #[derive(Clone)]
@@ -148,7 +151,11 @@ impl SessionZone {
         let result = Kind::Time(instant.narrow);
         call.args = vec![instant, rounded];
         Ok(Some(strict(&call, result, move |[instant, rounded]| {
-            Ok(shift(Time::read(&(), rounded)?, -zone.offset(Time::read(&(), instant)?)?)?.into())
+            let instant = Time::read(&(), instant)?;
+            if instant.micros() < FIRST_OFFSET * SECOND {
+                return Err(invalid_in_flink("rounding an instant before 1900 in a zone"));
+            }
+            Ok(shift(Time::read(&(), rounded)?, -zone.offset(instant)?)?.into())
         })))
     }
 
