@@ -323,6 +323,18 @@ mod soak {
         Some(words.concat())
     }
 
+    /// Leaves out the rows in which a condition reads NaN. Flink's optimizer rewrites conditions as if none could.
+    fn skip_compared_nans(answer: &mut Answer, inputs: &[Input]) {
+        if answer.types.get(1).is_none_or(|sql_type| sql_type != "BOOLEAN") {
+            return;
+        }
+
+        let words = Vec::from_iter(answer.case.split(|letter: char| !letter.is_alphanumeric()));
+        for input in inputs.iter().filter(|input| words.contains(&input.name.as_str())) {
+            answer.failed.extend((0..ROWS).filter(|row| input.values[row % input.values.len()] == "NaN"));
+        }
+    }
+
     #[test]
     #[ignore = "soak"]
     fn flink_answers_the_listed_cases_alike() {
@@ -350,7 +362,10 @@ mod soak {
         let mut random = Random(seed);
         let cases = std::iter::repeat_with(|| combine(&expressions, &inputs, &mut random)).flatten().take(COMBINATIONS);
 
-        let answers = ask_flink(cases.collect());
+        let mut answers = ask_flink(cases.collect());
+        for answer in &mut answers {
+            skip_compared_nans(answer, &inputs);
+        }
         assert!(answers.iter().filter(|answer| answer.refused.is_none()).count() > COMBINATIONS / 2);
         Squall::new().assert_agrees(&answers, false);
     }

@@ -157,7 +157,8 @@ pub(super) fn extract(call: &Call<'_>) -> Result {
         // Flink divides towards 1970, so the fields of an earlier time can be negative.
         let rounded = millis(at)? * MILLISECOND;
         let day = rounded / DAY * DAY;
-        let time = rounded % DAY;
+        // It reads a date's number of days as milliseconds.
+        let time = if kind == Kind::Date { rounded / DAY * MILLISECOND } else { rounded % DAY };
 
         Ok(Value::Int(match unit {
             Unit::Epoch => rounded / SECOND,
