@@ -222,6 +222,17 @@ fn url_decode(text: &str) -> Option<String> {
     is_valid.then(|| of_utf8(&Vec::from_iter(percent_decode_str(&text.replace('+', " ")))))
 }
 
+/// Returns `true` if Java refuses the host in the part of a URL after its protocol.
+fn has_illegal_host(rest: &str) -> bool {
+    let Some(authority) = rest.strip_prefix("//").and_then(|rest| rest.split(['/', '?', '#']).next()) else {
+        return false;
+    };
+    let host = authority.rsplit('@').next().unwrap_or_default();
+
+    let is_illegal = |letter: char| letter.is_ascii_control() || " \"<>\\^`{|}[]".contains(letter);
+    !host.starts_with('[') && host.contains(is_illegal)
+}
+
 /// Compiles `parse_url`, which reads only the protocols that Java has.
 pub(super) fn parse_url(call: &Call<'_>) -> super::Compiled {
     const PROTOCOLS: [&str; 5] = ["file", "ftp", "http", "https", "mailto"];
@@ -232,7 +243,7 @@ pub(super) fn parse_url(call: &Call<'_>) -> super::Compiled {
     *url = url.clone().map(Type::Text, |url| {
         let (protocol, rest) = url.as_str().and_then(|text| text.split_once(':')).unwrap_or_default();
         let known = PROTOCOLS.iter().find(|known| known.eq_ignore_ascii_case(protocol));
-        known.map(|protocol| format!("{protocol}:{rest}")).into_value()
+        known.filter(|_| !has_illegal_host(rest)).map(|protocol| format!("{protocol}:{rest}")).into_value()
     });
     Ok(Some(crate::functions::call(call.name, operands, call.span)?.into()))
 }
