@@ -262,7 +262,8 @@ impl KafkaSource {
             shared.registry_health.await_proof();
         }
 
-        let (for_reader, layout) = (shared.clone(), self.layout.clone());
+        let for_reader = shared.clone();
+        let layout = self.layout.clone();
         let reader = thread::Builder::new().name("kafka-reader".to_owned()).spawn(move || {
             reader::run(&for_reader, layout, jobs);
             drop(stopped_signal);
