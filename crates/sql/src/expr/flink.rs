@@ -222,8 +222,10 @@ impl Binder<'_> {
         }
 
         // `IF` has the type of its first timestamp.
-        if let ("if", [first, second]) = (operator, &mut values[..])
-            && let (Some(to @ Kind::Time(_)), Some(Kind::Time(_))) = (first.kind(), second.kind())
+        if operator == "if"
+            && let [first, second] = &mut values[..]
+            && let Some(to @ Kind::Time(_)) = first.kind()
+            && matches!(second.kind(), Some(Kind::Time(_)))
             && let Some(converted) = self.cast_in_zone(second.clone(), None, to, false)?
         {
             *second = converted;

@@ -71,7 +71,9 @@ impl Binder<'_> {
             interval;
         let ast::Expr::Value(literal) = &**value else { return Err(refuse()) };
         let amount = self.literal(literal)?.node.eval(&[]).map_err(|error| error.at(span))?.to_string();
-        if let (Some(first), Some(last)) = (leading_field, last_field) {
+        if let Some(first) = leading_field
+            && let Some(last) = last_field
+        {
             return cast::interval_literal(&with_units(&amount, first, last).ok_or_else(refuse)?, span);
         }
         let text = match leading_field {

@@ -207,7 +207,11 @@ impl Planner<'_> {
 
 /// Returns the decimal that holds one of Flink's smaller ints, if that is combined with a decimal.
 fn sized(own: DataType, narrow: Narrow, other: DataType) -> DataType {
-    let (DataType::Int, Narrow::Bits(bits), DataType::Decimal { .. }) = (own, narrow, other) else { return own };
+    let Narrow::Bits(bits) = narrow else { return own };
+    if own != DataType::Int || !matches!(other, DataType::Decimal { .. }) {
+        return own;
+    }
+
     let digits = flink::types::Kind::Int(bits).digits();
     digits.and_then(|(precision, scale)| DataType::decimal(precision, scale)).unwrap_or(own)
 }
