@@ -30,7 +30,9 @@ impl Author {
 
     /// Encodes the author.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("an author is plain data, which postcard can always write")
+        let mut bytes = vec![FORMAT];
+postcard::to_extend(self, &mut bytes).expect("an author is plain data, which postcard can always write");
+bytes
     }
 
     /// Decodes an author, or returns `None` if the bytes are invalid. Never panics.

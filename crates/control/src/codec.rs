@@ -77,11 +77,13 @@ pub enum DecodeError {
     Malformed {
         /// `command` or `state`.
         what: &'static str,
-        /// The decoder's error.
+        /// The decoder's error, unless the decoded parts do not fit together.
         #[source]
-        source: postcard::Error,
+        source: Option<PostcardError>,
     },
 }
+
+type PostcardError = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
 
 impl DecodeError {
     /// Returns the error code.
@@ -135,11 +137,11 @@ impl Kind {
         bytes.extend(level.get().to_le_bytes());
         bytes.extend([0; 8]);
         const PLAIN: &str = "commands and states are plain data of known lengths";
-        let bytes = postcard::to_extend(value, bytes).expect(PLAIN);
-        let mut bytes = match trailing_sections {
-            Some(trailing_sections) => postcard::to_extend(trailing_sections, bytes).expect(PLAIN),
-            None => bytes,
-        };
+        postcard::to_extend(value, &mut bytes).expect(PLAIN);
+        if let Some(trailing_sections) = trailing_sections {
+            postcard::to_extend(trailing_sections, &mut bytes).expect(PLAIN);
+        }
+
         let sum = xxh3_64(&bytes[HEADER..]);
         bytes[HEADER - 8..HEADER].copy_from_slice(&sum.to_le_bytes());
         bytes
@@ -148,7 +150,7 @@ impl Kind {
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8], supported: Supported) -> Result<T, DecodeError> {
         match self.decode_prefix(self.validate(bytes, supported)?)? {
             (value, []) => Ok(value),
-            (_, _) => Err(self.malformed(postcard::Error::DeserializeBadEncoding)),
+            (_, _) => Err(self.malformed(None)),
         }
     }
 
@@ -184,13 +186,13 @@ impl Kind {
         Ok(())
     }
 
-    fn malformed(&self, source: postcard::Error) -> DecodeError {
+    fn malformed(&self, source: Option<PostcardError>) -> DecodeError {
         DecodeError::Malformed { what: self.what, source }
     }
 
     /// Decodes a value from the start of `body`, and returns it with the remaining bytes.
     fn decode_prefix<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(T, &'b [u8]), DecodeError> {
-        postcard::take_from_bytes(body).map_err(|source| self.malformed(source))
+        postcard::take_from_bytes(body).map_err(|source| self.malformed(Some(source)))
     }
 
     /// Decodes a trailing section that earlier feature levels do not write.
@@ -271,7 +273,7 @@ impl State {
         {
             Ok(state)
         } else {
-            Err(STATES.malformed(postcard::Error::DeserializeBadEncoding))
+            Err(STATES.malformed(None))
         }
     }
 

@@ -98,7 +98,7 @@ mod tests {
         assert!(Line::new(&"x".repeat(256)).is_ok());
         for text in ["x".repeat(257), "a\nb".to_owned(), "\u{1b}[31m".to_owned()] {
             assert_eq!(Line::new(&text), Err(InvalidLine { bytes: text.len() }));
-            assert!(postcard::from_bytes::<Line>(&postcard::to_stdvec(&text).unwrap()).is_err());
+            assert!(postcard::from_bytes::<Line>(&postcard::to_vec(&text).unwrap()).is_err());
         }
     }
 

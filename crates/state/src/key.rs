@@ -25,7 +25,7 @@ use squall_types::{Decimal, Timestamp, Value};
 const INLINE_KEY_BYTES: usize = 62;
 
 /// A stored key.
-pub(crate) type Key = SmallVec<[u8; INLINE_KEY_BYTES]>;
+pub(crate) type Key = SmallVec<u8, INLINE_KEY_BYTES>;
 
 /// The length of the key group and the table.
 pub(crate) const HEADER: usize = 6;

@@ -450,7 +450,7 @@ mod tests {
     fn codes_round_trip_through_text() {
         for code in ALL {
             assert_eq!(code.to_string().parse::<Code>(), Ok(*code));
-            let written = postcard::to_stdvec(code).unwrap();
+            let written = postcard::to_vec(code).unwrap();
             assert_eq!(postcard::from_bytes::<Code>(&written), Ok(*code));
         }
     }

@@ -1,6 +1,6 @@
 image:
   repository: squall
-  tag: "0.5.0-dev"
+  tag: "0.6.0-dev"
   pullPolicy: IfNotPresent
 # Credentials for private registries, such as [{ name: registry }].
 imagePullSecrets: []

@@ -71,7 +71,7 @@ impl<T: Target> Journal<'_, T> {
 
     /// Saves the rows of this checkpoint.
     pub(super) async fn save(&self, rows: &Partitions) -> Result<(), SinkError> {
-        let body = postcard::to_stdvec(rows).map_err(SinkError::fatal)?;
+        let body = postcard::to_vec(rows).map_err(SinkError::fatal)?;
         let content = [&MAGIC[..], &xxh3_64(&body).to_le_bytes(), &body].concat();
         let name = self.name((self.marker.checkpoint, Kind::Rows));
         self.output.check(self.output.target.put(&name, content.into()).await)

@@ -288,7 +288,7 @@ fn each_event_has_a_kind_a_subject_and_text() {
 #[test]
 fn event_kinds_round_trip() {
     for (what, ..) in event_samples() {
-        let bytes = postcard::to_stdvec(&what).unwrap();
+        let bytes = postcard::to_vec(&what).unwrap();
         assert_eq!(postcard::from_bytes::<EventKind>(&bytes).unwrap(), what);
     }
 }

@@ -512,7 +512,7 @@ fn level_4_commands_are_refused_below_level_4() {
 
 /// Encodes the state with `changes` appended as a trailing section.
 fn with_changes(state: &State, changes: &BTreeMap<TopologyName, Migration>) -> Vec<u8> {
-    with_checksum([state.encode(), postcard::to_allocvec(changes).unwrap()].concat())
+    with_checksum([state.encode(), postcard::to_vec(changes).unwrap()].concat())
 }
 
 /// Recomputes the checksum in the header.

@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 
+use rmp_serde::config::{DefaultConfig, StructMapConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,10 +27,9 @@ impl Encoding {
     /// All encodings, in order of preference.
     pub(super) const ALL: [Self; 3] = [Self::Postcard, Self::MessagePack, Self::ReadableMessagePack];
 
-    pub(super) fn write(self, value: &impl Serialize, to: &mut impl Write) -> Result<(), Error> {
-        let named = |to| rmp_serde::Serializer::new(to).with_struct_map();
+    pub(super) fn write(self, value: &impl Serialize, to: &mut (impl Write + Extend<u8>)) -> Result<(), Error> {
         match self {
-            Self::Postcard => _ = postcard::to_io(value, to)?,
+            Self::Postcard => postcard::to_extend(value, to)?,
             Self::MessagePack => value.serialize(&mut named(to))?,
             Self::ReadableMessagePack => value.serialize(&mut named(to).with_human_readable())?,
         }
@@ -50,6 +50,11 @@ impl Encoding {
     }
 }
 
+/// Returns a serializer of MessagePack with field names.
+fn named<W: Write>(to: W) -> rmp_serde::Serializer<W, StructMapConfig<DefaultConfig>> {
+    rmp_serde::Serializer::new(to).with_struct_map()
+}
+
 /// Encodes a single value, such as a sink's staged output. The first byte names the encoding.
 ///
 /// # Errors
@@ -67,6 +72,16 @@ fn tagged(encoding: Encoding, value: &impl Serialize) -> Result<Vec<u8>, Error> 
 /// A buffer that reserves spare capacity after a long write, so that appending a few more bytes does not reallocate it.
 struct Roomy(Vec<u8>);
 
+impl Extend<u8> for Roomy {
+    #[inline]
+    fn extend<I: IntoIterator<Item = u8>>(&mut self, bytes: I) {
+        let bytes = bytes.into_iter();
+        let (length, _) = bytes.size_hint();
+        self.0.reserve(length + length / 64);
+        self.0.extend(bytes);
+    }
+}
+
 impl Write for Roomy {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -75,8 +90,7 @@ impl Write for Roomy {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.reserve(bytes.len() + bytes.len() / 64);
-        self.0.extend_from_slice(bytes);
+        self.extend(bytes.iter().copied());
         Ok(())
     }
 
@@ -96,7 +110,7 @@ impl Write for Roomy {
 #[doc(hidden)]
 pub fn encode_around(value: &impl Serialize, payload: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), Error> {
     let mut around = Around { payload, before: vec![Encoding::MessagePack as u8], after: None };
-    Encoding::MessagePack.write(value, &mut around)?;
+    value.serialize(&mut named(&mut around))?;
     Ok((around.before, around.after))
 }
 
@@ -146,7 +160,7 @@ pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 pub(super) fn fingerprint(entries: impl Iterator<Item = impl Serialize>) -> Result<u64, Error> {
     let mut sum = UnorderedSum(0);
     for entry in entries {
-        Encoding::MessagePack.write(&entry, &mut sum)?;
+        entry.serialize(&mut named(&mut sum))?;
     }
     Ok(sum.0)
 }

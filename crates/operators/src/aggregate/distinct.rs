@@ -40,7 +40,7 @@ impl Family {
 }
 
 /// The value of each family in one row, with the bits of its calls.
-pub(super) type Found<'a> = SmallVec<[(&'a Value, u16); 4]>;
+pub(super) type Found<'a> = SmallVec<(&'a Value, u16), 4>;
 
 /// A value in a list, which belongs to one group and one family. It is small, so that more fit the CPU's cache.
 #[derive(Clone, Copy, Default)]

@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 4 << 20;
 struct Partition {
     group: KeyGroup,
     /// The start of each row in `values`, best first.
-    rows: SmallVec<[u32; 4]>,
+    rows: SmallVec<u32, 4>,
 }
 
 /// The candidates of one partition.

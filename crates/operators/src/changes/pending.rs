@@ -21,7 +21,7 @@ struct Key {
     group: KeyGroup,
     hash: u64,
     /// The start of each row in `values`, and its weight, oldest first. No weight is zero.
-    rows: SmallVec<[(usize, i64); 2]>,
+    rows: SmallVec<(usize, i64), 2>,
 }
 
 /// The keys and the rows are in flat vectors, so that neither needs an allocation.

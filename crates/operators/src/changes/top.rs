@@ -53,7 +53,7 @@ impl Top {
         let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));
         let worst = before().nth(last - 1).map(|(sort, _)| sort);
 
-        let mut added = SmallVec::<[_; 2]>::new();
+        let mut added = SmallVec::<_, 2>::new();
         for row in best.rows() {
             // Most rows lose by their order alone, which is much cheaper to encode than the whole row.
             if let Some(worst) = worst {
@@ -71,7 +71,7 @@ impl Top {
         if added.is_empty() {
             return Ok(());
         }
-        let mut after: SmallVec<[Candidate<'_>; 4]> =
+        let mut after: SmallVec<Candidate<'_>, 4> =
             before().chain(added.iter().map(|(sort, row)| (sort, Some(*row)))).collect();
         after.sort_by_key(|(sort, _)| *sort);
         let mut position = 0;

@@ -33,7 +33,7 @@ pub(super) struct Decoded {
 impl Decoded {
     /// Appends the values of a stored row to `row`.
     #[inline]
-    pub fn decode(&mut self, kept: Kept<'_>, row: &mut Vec<Value>) -> postcard::Result<()> {
+    pub fn decode(&mut self, kept: Kept<'_>, row: &mut Vec<Value>) -> Result<(), super::page::DecodeError> {
         let encoded = kept.encoded();
         if !CACHED_BYTES.contains(&encoded.len()) {
             return kept.decode(row);

@@ -92,7 +92,7 @@ impl Joined {
         join: &IntervalJoin,
         (side, row): (usize, &[Value]),
         (time, number): (i64, i64),
-        append_kept: impl FnOnce(&mut Vec<Value>) -> postcard::Result<()>,
+        append_kept: impl FnOnce(&mut Vec<Value>) -> std::result::Result<(), page::DecodeError>,
     ) -> Result<bool> {
         let (start, (before, after)) = (self.values.len(), if side == LEFT { (row, &[][..]) } else { (&[][..], row) });
         append(&mut self.values, before);

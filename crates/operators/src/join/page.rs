@@ -4,6 +4,8 @@
 //! time, i64 little-endian | length, u32 little-endian | matched, u8 | copies, u16 little-endian | values, each in postcard
 //! ```
 
+use std::convert::Infallible;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall::{RowWriter, Timestamp, ToValue, Value};
 
@@ -16,9 +18,14 @@ const INT: u8 = 2;
 const TEXT: u8 = 4;
 const TIMESTAMP: u8 = 6;
 
+/// A row has no binary form.
+pub(super) type EncodeError = postcard::SerializerError<Infallible, Infallible>;
+/// A stored row is damaged.
+pub(super) type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+
 /// Decodes one item into `row`, and returns the remaining bytes.
 #[inline(always)]
-fn take<'a, T: Deserialize<'a> + ToValue>(bytes: &'a [u8], row: &mut RowWriter<'_>) -> postcard::Result<&'a [u8]> {
+fn take<'a, T: Deserialize<'a> + ToValue>(bytes: &'a [u8], row: &mut RowWriter<'_>) -> Result<&'a [u8], DecodeError> {
     let (item, rest) = postcard::take_from_bytes::<T>(bytes)?;
     row.put(item);
     Ok(rest)
@@ -48,7 +55,7 @@ impl<'a> Kept<'a> {
     }
 
     /// Appends the row's values to `row`.
-    pub fn decode(self, row: &mut Vec<Value>) -> postcard::Result<()> {
+    pub fn decode(self, row: &mut Vec<Value>) -> Result<(), DecodeError> {
         let mut rest = self.values;
         while !rest.is_empty() {
             // Decoding the payload alone lets the most common values be built in place.
@@ -76,15 +83,15 @@ impl Page {
     }
 
     /// Appends a row. The page is unchanged after an error.
-    pub fn push(&mut self, time: i64, matched: bool, row: &[Value]) -> postcard::Result<()> {
+    pub fn push(&mut self, time: i64, matched: bool, row: &[Value]) -> Result<(), EncodeError> {
         let start = self.0.len();
         self.0.reserve(HEADER + row.iter().map(|value| 10 + value.as_str().map_or(0, str::len)).sum::<usize>());
         self.0.extend_from_slice(&time.to_le_bytes());
         self.0.extend_from_slice(&[0, 0, 0, 0, u8::from(matched), 1, 0]);
-        let written = row.iter().try_for_each(|value| postcard::to_io(value, &mut self.0).map(drop));
+        let written = row.iter().try_for_each(|value| postcard::to_extend(value, &mut self.0));
         let length = written
             .and_then(|()| {
-                u32::try_from(self.0.len() - start - HEADER).map_err(|_| postcard::Error::SerializeBufferFull)
+                u32::try_from(self.0.len() - start - HEADER).map_err(serde::ser::Error::custom)
             })
             .inspect_err(|_| self.0.truncate(start))?;
         self.0[start + 8..][..4].copy_from_slice(&length.to_le_bytes());
@@ -93,7 +100,7 @@ impl Page {
 
     /// Like [`push`](Self::push), but adds a copy to an equal row whose time is at least `since`, and renews its time.
     /// Rows with few distinct values then take little space, however many there are. Returns `true` if it found one.
-    pub fn push_copy(&mut self, (since, time): (i64, i64), row: &[Value]) -> postcard::Result<bool> {
+    pub fn push_copy(&mut self, (since, time): (i64, i64), row: &[Value]) -> Result<bool, EncodeError> {
         let start = self.0.len();
         self.push(time, false, row)?;
         let new = &self.0[start + HEADER..];
@@ -168,7 +175,7 @@ impl Serialize for Page {
             let mut row = Vec::new();
             kept.decode(&mut row).map(|()| Shown { matched: kept.matched, copies: kept.copies, row })
         };
-        let rows: postcard::Result<Vec<_>> = self.rows().map(show).collect();
+        let rows: Result<Vec<_>, DecodeError> = self.rows().map(show).collect();
         rows.map_err(serde::ser::Error::custom)?.serialize(serializer)
     }
 }
@@ -201,7 +208,7 @@ mod tests {
         let nine = page.rows().find(|row| row.time == 9).unwrap().offset;
         page.set_matched(nine);
         assert_eq!((page.times(), page.remove_before(3)), (Some((-1, 9)), Some(5)));
-        let page: Page = postcard::from_bytes(&postcard::to_stdvec(&page).unwrap()).unwrap();
+        let page: Page = postcard::from_bytes(&postcard::to_vec(&page).unwrap()).unwrap();
         let row =
             |matched: bool, text: &str| serde_json::json!({ "matched": matched, "copies": 1, "row": [text, null] });
         let expected = [row(false, "five"), row(true, "nine"), row(false, "again")];

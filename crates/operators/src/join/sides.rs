@@ -57,7 +57,7 @@ impl Sides {
         side: usize,
         (time, matched): (i64, bool),
         row: &[Value],
-    ) -> postcard::Result<Option<(SortKey, Page)>> {
+    ) -> std::result::Result<Option<(SortKey, Page)>, super::page::EncodeError> {
         self.sides[side].open.push(time, matched, row).map(|()| self.take_full(side))
     }
 

@@ -79,7 +79,7 @@ impl Model for HalfSpaceTrees {
         let (min_mass, mut sum) = ((MIN_MASS * self.window as f64).ceil() as u32, 0_u64);
         // Each step in a tree depends on the one before. Descending all trees level by level, without branching on the
         // data, lets the CPU overlap the steps of different trees.
-        let mut paths = SmallVec::<[(usize, bool); 32]>::from_elem((0, true), trees);
+        let mut paths = SmallVec::<(usize, bool), 32>::from_iter(std::iter::repeat_n((0, true), trees));
         let (previous, current) = (masses.previous.as_slice(), masses.current.as_mut_slice());
         for depth in 0..=self.height {
             for (tree, (node, is_scoring)) in paths.iter_mut().enumerate() {

@@ -114,7 +114,7 @@ impl<M: Model> Logic for Scorer<M> {
     const COUNTER: &'static str = "incomplete";
 
     fn row(&self, state: &mut Self::State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String> {
-        let mut features = smallvec::SmallVec::<[f64; 32]>::new();
+        let mut features = smallvec::SmallVec::<f64, 32>::new();
         for feature in &self.features {
             if let Some(value) = number(feature, row)? {
                 features.push(value);

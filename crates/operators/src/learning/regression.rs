@@ -132,8 +132,8 @@ impl Regression {
             return Err(format!("the label is {label}; logistic regression needs true, false, 1 or 0"));
         }
         let rows = (model.rows + 1) as f64;
-        let mut next = SmallVec::<[Feature; 32]>::from_slice(&model.features);
-        let mut inputs = SmallVec::<[f64; 32]>::from_slice(values);
+        let mut next = SmallVec::<Feature, 32>::from(&model.features[..]);
+        let mut inputs = SmallVec::<f64, 32>::from_slice_copy(values);
         for (feature, value) in next.iter_mut().zip(&mut inputs) {
             let deviation = *value - feature.mean;
             feature.mean += deviation / rows;

@@ -23,7 +23,7 @@ fn a_list_with_too_many_bytes_stops_growing_and_still_fails_after_a_restore() {
         assert_eq!(accumulator.arguments().len(), mebibytes.min(17));
     }
 
-    let restored: Accumulator = postcard::from_bytes(&postcard::to_stdvec(&accumulator).unwrap()).unwrap();
+    let restored: Accumulator = postcard::from_bytes(&postcard::to_vec(&accumulator).unwrap()).unwrap();
     assert_eq!(list.finish(&restored), Err(AggregateError::TooLarge));
 }
 

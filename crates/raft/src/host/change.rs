@@ -155,7 +155,7 @@ pub(crate) fn decode_change(entry: &Entry) -> Result<ConfChangeV2, StopReason> {
 }
 
 fn encode(member: &Member) -> Vec<u8> {
-    postcard::to_stdvec(member).expect("a member is plain data, which postcard can always write")
+    postcard::to_vec(member).expect("a member is plain data, which postcard can always write")
 }
 
 fn decode(context: &[u8]) -> Option<Member> {

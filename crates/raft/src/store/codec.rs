@@ -46,8 +46,9 @@ pub enum Corruption {
 }
 
 pub(super) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    let bytes = postcard::to_extend(record, vec![FORMAT]);
-    with_checksum(bytes.expect("records are plain data, which postcard can always write"))
+    let mut bytes = vec![FORMAT];
+    postcard::to_extend(record, &mut bytes).expect("records are plain data, which postcard can always write");
+    with_checksum(bytes)
 }
 
 /// Returns a record that this release refuses as [`Corruption::Newer`].

@@ -28,7 +28,7 @@ pub(crate) struct Answer {
 
 /// Appends a row in the form that [`Answer::extend`] takes.
 pub(super) fn encode_row(row: &[Value], out: &mut Vec<u8>) -> Result<()> {
-    postcard::to_io(row, out).map(drop).map_err(Error::failed)
+    postcard::to_extend(row, out).map_err(Error::failed)
 }
 
 impl Answer {

@@ -47,7 +47,7 @@ pub(crate) fn encode<V: StateValue>(out: &mut Vec<u8>, table: &str, value: &V, a
     out.extend_from_slice(&at_ms.to_le_bytes()[..TIME_BYTES]);
     if compact {
         out.push(0);
-        postcard::to_io(value, out).map(drop).map_err(|error| StoredError::encode(table, error.into()))
+        postcard::to_extend(value, out).map_err(|error| StoredError::encode(table, error.into()))
     } else {
         encode_described(value).map(|bytes| out.extend(bytes)).map_err(|error| StoredError::encode(table, error))
     }

@@ -178,7 +178,7 @@ mod tests {
         let change =
             Change { step: Step::Switch, others: [(slot(3), [executor(1, 2)].into())].into(), parallelism: vec![2] };
         let placement = Placement { change: Some(change), ..Placement::new(AssignmentVersion::new(9), slots) };
-        let bytes = postcard::to_allocvec(&placement).unwrap();
+        let bytes = postcard::to_vec(&placement).unwrap();
         assert_eq!(postcard::from_bytes::<Placement>(&bytes).unwrap(), placement);
     }
 
@@ -188,13 +188,13 @@ mod tests {
         for (step, number) in [(Step::Prepare, 0), (Step::Switch, 1)] {
             let change =
                 Change { step, others: [(slot(3), [executor(1, 2)].into())].into(), parallelism: vec![2, 300] };
-            let bytes = postcard::to_allocvec(&change).unwrap();
+            let bytes = postcard::to_vec(&change).unwrap();
             assert_eq!(bytes, [number, 1, 1, b'w', 3, 1, 1, 2, 2, 2, 0xac, 0x02]);
             assert_eq!(postcard::from_bytes::<Change>(&bytes).unwrap(), change);
         }
         assert!(postcard::from_bytes::<Step>(&[2]).is_err());
         let still = Placement::new(AssignmentVersion::new(9), BTreeMap::new());
-        assert_eq!(postcard::to_allocvec(&still).unwrap(), [9, 0, 0, 0]);
+        assert_eq!(postcard::to_vec(&still).unwrap(), [9, 0, 0, 0]);
     }
 
     #[test]

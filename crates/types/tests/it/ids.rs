@@ -78,7 +78,7 @@ fn ids_serialize_as_their_inner_values() {
     let numbers = (TaskId::new(300), KeyGroup::new(70));
     assert_eq!(serde_json::to_string(&numbers).expect("a JSON form"), "[300,70]");
     let all = (component, stream, numbers);
-    let bytes = postcard::to_stdvec(&all).expect("a binary form");
+    let bytes = postcard::to_vec(&all).expect("a binary form");
     assert_eq!(postcard::from_bytes(&bytes), Ok(all));
     assert!(serde_json::from_str::<TaskId>("65536").is_err());
     assert!(serde_json::from_str::<TaskId>("-1").is_err());

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use squall_types::cluster::{ClusterId, RaftId};
 use squall_types::codes;
 use tempfile::TempDir;
@@ -51,27 +51,27 @@ impl Recorder {
 }
 
 impl StorageBackend for Recorder {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().0.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let start = usize::try_from(offset).unwrap();
         out.copy_from_slice(&self.0.lock().unwrap().0[start..start + out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.take(Op::Length(length));
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.take(Op::Sync);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.take(Op::Write(offset, data.to_vec()));
         Ok(())
     }

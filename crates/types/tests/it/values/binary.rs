@@ -8,10 +8,10 @@ use squall_types::{MAX_DEPTH, Str, Timestamp, Value};
 use super::{float, nested, value};
 
 fn written(value: &Value) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("a binary form")
+    postcard::to_vec(value).expect("a binary form")
 }
 
-fn read(bytes: &[u8]) -> postcard::Result<Value> {
+fn read(bytes: &[u8]) -> Result<Value, postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>> {
     postcard::from_bytes(bytes)
 }
 
@@ -44,7 +44,7 @@ fn an_unknown_variant_is_refused() {
 fn values_nest_to_the_limit_and_no_deeper() {
     let deepest = nested(MAX_DEPTH);
     assert_eq!(read(&written(&deepest)), Ok(deepest.clone()));
-    assert!(postcard::to_stdvec(&Value::from(vec![deepest.clone()])).is_err());
+    assert!(postcard::to_vec(&Value::from(vec![deepest.clone()])).is_err());
     let too_deep = [[7, 1].repeat(MAX_DEPTH), vec![7, 0]].concat();
     assert!(read(&too_deep).is_err());
     assert_eq!(read(&too_deep[2..]), Ok(deepest));

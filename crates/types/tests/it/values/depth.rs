@@ -42,7 +42,7 @@ fn through_json(value: &Value) -> Option<Value> {
 }
 
 fn through_postcard(value: &Value) -> Option<Value> {
-    let bytes = postcard::to_stdvec(value).ok()?;
+    let bytes = postcard::to_vec(value).ok()?;
     Some(postcard::from_bytes(&bytes).expect("what was written is read"))
 }
 

@@ -33,7 +33,7 @@ fn record(key: Value, item: Value) -> Record {
 #[test]
 fn a_timestamp_by_itself_is_its_microseconds() {
     assert_eq!(serde_json::to_string(&Timestamp::from_micros(-5)).expect("a JSON form"), "-5");
-    assert_eq!(postcard::to_stdvec(&Timestamp::from_micros(-5)).expect("a binary form"), [9]);
+    assert_eq!(postcard::to_vec(&Timestamp::from_micros(-5)).expect("a binary form"), [9]);
 }
 
 #[test]
@@ -137,13 +137,13 @@ proptest! {
         let record = record(key, item);
         let json = serde_json::to_string(&record).expect("a JSON form");
         prop_assert_eq!(&serde_json::from_str::<Record>(&json).expect("what was written"), &record);
-        let bytes = postcard::to_stdvec(&record).expect("a binary form");
+        let bytes = postcard::to_vec(&record).expect("a binary form");
         prop_assert_eq!(&postcard::from_bytes::<Record>(&bytes).expect("what was written"), &record);
     }
 
     #[test]
     fn both_representations_hold_the_same_value(value in value()) {
-        let bytes = postcard::to_stdvec(&value).expect("a binary form");
+        let bytes = postcard::to_vec(&value).expect("a binary form");
         let from_binary: Value = postcard::from_bytes(&bytes).expect("what was written");
         let json = serde_json::to_string(&from_binary).expect("a JSON form");
         prop_assert_eq!(json, serde_json::to_string(&value).expect("a JSON form"));
@@ -151,7 +151,7 @@ proptest! {
 
     #[test]
     fn a_binary_form_that_is_cut_off_is_an_error(value in value(), cut in any::<prop::sample::Index>()) {
-        let bytes = postcard::to_stdvec(&value).expect("a binary form");
+        let bytes = postcard::to_vec(&value).expect("a binary form");
         prop_assert!(postcard::from_bytes::<Value>(&bytes[..cut.index(bytes.len())]).is_err());
     }
 
@@ -161,11 +161,11 @@ proptest! {
         at in any::<prop::sample::Index>(),
         flip in 1..=255_u8,
     ) {
-        let mut bytes = postcard::to_stdvec(&value).expect("a binary form");
+        let mut bytes = postcard::to_vec(&value).expect("a binary form");
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
         if let Ok(read) = postcard::from_bytes::<Value>(&bytes) {
-            let again = postcard::to_stdvec(&read).expect("a binary form");
+            let again = postcard::to_vec(&read).expect("a binary form");
             prop_assert_eq!(postcard::from_bytes::<Value>(&again).expect("what was written"), read);
         }
     }

@@ -104,7 +104,7 @@ proptest! {
         let json = serde_json::to_string(&held).expect("text has a JSON form");
         prop_assert_eq!(&json, &serde_json::to_string(&text).expect("text has a JSON form"));
         prop_assert_eq!(&serde_json::from_str::<Str>(&json).expect("what was written"), &held);
-        let bytes = postcard::to_stdvec(&held).expect("text has a binary form");
+        let bytes = postcard::to_vec(&held).expect("text has a binary form");
         prop_assert_eq!(&postcard::from_bytes::<Str>(&bytes).expect("what was written"), &held);
     }
 }
