@@ -1,9 +1,10 @@
 //! A master's simulated disk, which keeps synced data across process restarts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_raft::store::{Batch, Log};
 use squall_raft::{Contents, Disk, Pause, StorageError};
 use squall_tests::Rng;
@@ -87,7 +88,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

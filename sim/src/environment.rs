@@ -3,9 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall_master::blobs::BlobDisk;
 use squall_master::{BoxFuture, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
 use squall_raft::{Contents, Disk, Retention, StorageError, Writer};
@@ -50,7 +51,7 @@ pub struct ProcessRng(Mutex<Rng>);
 
 impl Random for ProcessRng {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fill(bytes);
+        self.0.lock().fill(bytes);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Runs the production master daemon on a simulated network, clock and disk.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_control::plan::WorkerStatus;
 use squall_control::{State, Supported};
 use squall_master::config::MasterConfig;
@@ -196,7 +197,7 @@ impl Site {
     }
 
     fn lock(&self) -> MutexGuard<'_, CurrentProcess> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+        self.now.lock()
     }
 }
 

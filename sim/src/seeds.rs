@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::process::{Command, ExitCode};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::ValueEnum as _;
-use squall_types::lock;
+use parking_lot::Mutex;
 
 use crate::plant::Bug;
 use crate::report::{self, Report};
@@ -81,7 +80,7 @@ fn run(seeds: &[u64], bug: Bug) -> io::Result<Vec<Report>> {
                 Some(_) => next.store(seeds.len(), Ordering::Relaxed),
                 None => {}
             }
-            lock(&reports).insert(seed, report);
+            reports.lock().insert(seed, report);
         }
         Ok(())
     };

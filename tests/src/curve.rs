@@ -1,8 +1,10 @@
 //! Throughput over time, from which tests find the recovery time after a fault and the worst second.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The sampling interval.
 const STEP: Duration = Duration::from_millis(20);
@@ -93,7 +95,7 @@ impl Watch {
         let counting = std::thread::spawn(move || {
             loop {
                 let sample = (began.elapsed(), count());
-                let mut shared = for_thread.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut shared = for_thread.lock();
                 if shared.over {
                     return;
                 }
@@ -112,7 +114,7 @@ impl Watch {
 
     /// Returns the curve from `moment` on.
     pub fn since(&self, moment: Duration) -> Curve {
-        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = self.shared.lock();
         // Include the preceding sample, so that the curve covers `moment` itself.
         let first = shared.samples.partition_point(|(time, _)| *time <= moment).saturating_sub(1);
         Curve::new(shared.samples[first..].to_vec())
@@ -121,7 +123,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner).over = true;
+        self.shared.lock().over = true;
         if let Some(counting) = self.counting.take() {
             // A panic in the thread has already been printed.
             let _ = counting.join();

@@ -5,9 +5,10 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::json;
 use squall::{
     Bolt, Collector, Declarer, Delivery, Next, Options, Result, Slot, Spout, SpoutCollector, TopologyBuilder, Tuple,
@@ -73,7 +74,7 @@ impl Spout for Source {
         const KEYS: [&str; 4] = ["north", "east", "south-west", "nowhere near here"];
         for _ in 0..out.capacity() {
             if self.sent == WARM_UP || self.sent == WARM_UP + COUNTED {
-                self.noted.lock().unwrap_or_else(PoisonError::into_inner).push(ALLOCATIONS.load(Relaxed));
+                self.noted.lock().push(ALLOCATIONS.load(Relaxed));
             }
             if self.sent > WARM_UP + COUNTED {
                 return Ok(Next::Done);
@@ -124,7 +125,7 @@ async fn per_tuple(texts: bool, delivery: Delivery) -> Result<f64> {
     let slot = Slot::start(&topology.build()?, &Options::default()).await?;
     slot.ended().await;
     slot.kill().await;
-    let noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
+    let noted = noted.lock();
     let [first, last] = noted[..] else { return Err("the spout didn't note two counts".into()) };
     Ok((last - first) as f64 / (2 * COUNTED) as f64)
 }

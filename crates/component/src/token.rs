@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall_types::{Anchor, EdgeId, RootId};
 
 /// A lane that can be woken when tokens return.
@@ -56,16 +57,16 @@ impl Returns {
 
     /// Takes the updates since the last call.
     pub fn take(&self) -> TokenUpdates {
-        std::mem::take(&mut self.updates.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.updates.lock())
     }
 
     fn put(&self, returned: Returned) {
-        self.updates.lock().unwrap_or_else(PoisonError::into_inner).returned.push(returned);
+        self.updates.lock().returned.push(returned);
         self.lane.notify();
     }
 
     fn extend(&self, roots: impl Iterator<Item = RootId>) {
-        self.updates.lock().unwrap_or_else(PoisonError::into_inner).extended.extend(roots);
+        self.updates.lock().extended.extend(roots);
         self.lane.notify();
     }
 }

@@ -31,8 +31,8 @@ impl Author {
     /// Encodes the author.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![FORMAT];
-postcard::to_extend(self, &mut bytes).expect("an author is plain data, which postcard can always write");
-bytes
+        postcard::to_extend(self, &mut bytes).expect("an author is plain data, which postcard can always write");
+        bytes
     }
 
     /// Decodes an author, or returns `None` if the bytes are invalid. Never panics.

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -72,7 +73,7 @@ impl Resolver {
         if host.parse::<IpAddr>().is_ok() {
             return None;
         }
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         while cache.lookups.try_join_next().is_some() {}
         let receiver = cache.names.get(host).map(watch::Sender::subscribe);
         if receiver.as_ref().is_some_and(|it| it.borrow().is_pending) {
@@ -140,7 +141,7 @@ mod tests {
     impl Fake {
         fn answers(&self, millis: u64, last_bytes: Option<&[u8]>) {
             let addresses = last_bytes.map(|all| all.iter().map(|last| IpAddr::from([127, 0, 0, *last])).collect());
-            *self.answer.lock().unwrap() = (Duration::from_millis(millis), addresses);
+            *self.answer.lock() = (Duration::from_millis(millis), addresses);
         }
     }
 
@@ -153,13 +154,13 @@ mod tests {
             if address.starts_with("127.0.0.2:") {
                 return Box::pin(std::future::pending());
             }
-            self.dialled.lock().unwrap().push(address);
+            self.dialled.lock().push(address);
             Box::pin(async { Ok(Box::new(tokio::io::duplex(1).0) as Connection) })
         }
 
         fn lookup(&self, _: &str) -> Option<Lookup> {
-            *self.lookups.lock().unwrap() += 1;
-            let (delay, addresses) = self.answer.lock().unwrap().clone();
+            *self.lookups.lock() += 1;
+            let (delay, addresses) = self.answer.lock().clone();
             Some(Box::pin(async move {
                 tokio::time::sleep(delay).await;
                 addresses.ok_or_else(|| io::Error::other("server failure"))
@@ -175,7 +176,7 @@ mod tests {
     /// Connects, and returns the address that answered or the error.
     async fn dial(network: &Fake, connector: &Connector, address: &str) -> String {
         match connector.connect(&address.parse().unwrap(), Duration::from_secs(1)).await {
-            Ok(_) => network.dialled.lock().unwrap().pop().unwrap(),
+            Ok(_) => network.dialled.lock().pop().unwrap(),
             Err(error) => error.to_string(),
         }
     }
@@ -196,7 +197,7 @@ mod tests {
         let attempt = || timeout(Duration::from_millis(500), dial(&network, &connector, "master.test:7"));
         assert!(attempt().await.is_err() && attempt().await.is_err());
         assert_eq!(attempt().await.unwrap(), "127.0.0.1:7");
-        assert_eq!(*network.lookups.lock().unwrap(), 1);
+        assert_eq!(*network.lookups.lock(), 1);
         assert_eq!(attempt().await.unwrap(), "127.0.0.1:7", "a known name does not wait for the name server");
     }
 
@@ -230,7 +231,7 @@ mod tests {
     async fn a_silent_address_does_not_hide_the_next_and_literals_need_no_lookup() {
         let (network, connector) = setup();
         assert_eq!(dial(&network, &connector, "[::1]:7").await, "[::1]:7");
-        assert_eq!(*network.lookups.lock().unwrap(), 0);
+        assert_eq!(*network.lookups.lock(), 0);
         network.answers(0, Some(&[2, 3]));
         assert_eq!(dial(&network, &connector, "master.test:7").await, "127.0.0.3:7");
     }

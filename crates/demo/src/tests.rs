@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::testing::BoltHarness;
 use squall::{Bolt, Checkpoints, Collector, Delivery, Outcome, Runner, Timestamp, Tuple};
 use squall_sql::hashtags;
@@ -60,7 +61,7 @@ fn run_input(input: &str, shape: Shape, panic_every: Option<NonZeroU64>) -> (Vec
     topology.bolt("collect", move || Collect(into.clone())).shuffle("merge");
     let runner = Runner::new(topology.build().unwrap()).without_signals();
     let outcome = runner.run_for(Duration::from_secs(60)).run().unwrap();
-    let trends: Vec<Trend> = found.lock().unwrap().clone();
+    let trends: Vec<Trend> = found.lock().clone();
     // The published trends are the last ones.
     let (window, overall) = Show::shown(&outcome.last.component(Show::NAME).unwrap().user.texts);
     assert_eq!((window.as_ref(), overall.as_ref()), (trends.iter().rev().nth(1), trends.last()));
@@ -72,7 +73,7 @@ struct Collect(Arc<Mutex<Vec<Trend>>>);
 
 impl Bolt for Collect {
     fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> squall::Result {
-        self.0.lock().unwrap().push(Trend::of(tuple.read()?));
+        self.0.lock().push(Trend::of(tuple.read()?));
         Ok(())
     }
 }

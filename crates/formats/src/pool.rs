@@ -17,11 +17,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::num::NonZero;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::Sender;
-use squall_types::lock;
+use parking_lot::{Condvar, Mutex};
 
 /// The least memory counted for a job, which also bounds the number of jobs in a queue.
 const MIN_JOB_BYTES: usize = 4096;
@@ -38,7 +38,7 @@ struct Pool {
 impl Pool {
     fn shared() -> io::Result<Arc<Self>> {
         static POOL: Mutex<Weak<Pool>> = Mutex::new(Weak::new());
-        let mut shared = lock(&POOL);
+        let mut shared = POOL.lock();
         if let Some(pool) = shared.upgrade() {
             return Ok(pool);
         }
@@ -109,9 +109,9 @@ struct State<T> {
 impl<T> Queue<T> {
     /// Waits for room and appends an empty slot. Returns its sequence number, or `None` if the queue is closed.
     fn reserve(&self, bytes: usize) -> Option<u64> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         while state.bytes >= self.max_bytes.max(1) && !state.closed {
-            state = self.room.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.room.wait(&mut state);
         }
         if state.closed {
             return None;
@@ -123,7 +123,7 @@ impl<T> Queue<T> {
     }
 
     fn complete(&self, sequence: u64, result: thread::Result<T>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let index = (sequence - state.taken) as usize;
         let Some(slot) = state.slots.get_mut(index) else { return };
         slot.1 = Some(result);
@@ -143,7 +143,7 @@ pub struct Jobs<T> {
 impl<T: Send + 'static> Jobs<T> {
     /// Returns `true` if the next call of [`submit`](Self::submit) or [`send`](Self::send) will not block.
     pub fn has_room(&self) -> bool {
-        lock(&self.queue.state).bytes < self.queue.max_bytes.max(1)
+        self.queue.state.lock().bytes < self.queue.max_bytes.max(1)
     }
 
     /// Runs `job` on the pool. `bytes` is the memory that the job and its result hold.
@@ -173,7 +173,7 @@ impl<T> Results<T> {
     /// # Panics
     /// Resumes the panic of a job.
     pub fn try_next(&self) -> Option<T> {
-        let mut state = lock(&self.queue.state);
+        let mut state = self.queue.state.lock();
         let result = state.slots.front_mut()?.1.take()?;
         state.bytes -= state.slots.pop_front().map_or(0, |(bytes, _)| bytes);
         state.taken += 1;
@@ -188,13 +188,13 @@ impl<T> Results<T> {
 
     /// Returns `true` if every submitted result has been taken.
     pub fn is_empty(&self) -> bool {
-        lock(&self.queue.state).slots.is_empty()
+        self.queue.state.lock().slots.is_empty()
     }
 }
 
 impl<T> Drop for Results<T> {
     fn drop(&mut self) {
-        let mut state = lock(&self.queue.state);
+        let mut state = self.queue.state.lock();
         (state.closed, state.bytes) = (true, 0);
         state.slots.clear();
         self.queue.room.notify_all();

@@ -74,9 +74,9 @@ pub(crate) struct Core {
     pub blobs: BlobStore,
     pub checkpoint_files: checkpoint_files::Disk,
     /// The recent use of the checkpoint store. Only the leader records any.
-    pub store_load: std::sync::Mutex<checkpoint_files::Load>,
+    pub store_load: parking_lot::Mutex<checkpoint_files::Load>,
     /// The files in the cluster's bucket. Only the leader records any. Lock the state first, if both are needed.
-    pub bucket_files: std::sync::Mutex<bucket::Inventory>,
+    pub bucket_files: parking_lot::Mutex<bucket::Inventory>,
     pub bucket_client: bucket::LastClient,
     /// The time for which the last checkpoint of a killed topology is kept.
     pub keep_killed: std::time::Duration,

@@ -3,13 +3,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 use squall::{HealthReporter, Value};
 use squall_sql::physical::{JoinRange, Lookup};
-use squall_types::lock;
 
 use crate::Table;
 use crate::range::{Intervals, MIN_INDEXED_ROWS};
@@ -125,13 +125,13 @@ impl Loader {
         while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
             let result = self.load();
             let Some(loaded) = loaded.upgrade() else { return };
-            let (current, previous) = (Arc::clone(&lock(&loaded.index)), unconfirmed.take());
+            let (current, previous) = (Arc::clone(&loaded.index.lock()), unconfirmed.take());
             match result {
                 Ok(index) if may_be_partial(count_rows(&index), count_rows(&current), previous) => {
                     (unconfirmed, wait) = (Some(count_rows(&index)), CONFIRM);
                 }
                 Ok(index) => {
-                    let previous = std::mem::replace(&mut *lock(&loaded.index), index);
+                    let previous = std::mem::replace(&mut *loaded.index.lock(), index);
                     loaded.version.fetch_add(1, Ordering::Release);
                     drop(previous);
                     loaded.report(HealthReporter::clear);
@@ -159,7 +159,7 @@ struct Loaded {
 impl Loaded {
     /// Reports through the oldest task that still reads the table. One report per process is enough.
     fn report(&self, report: impl FnOnce(&HealthReporter)) {
-        let mut readers = lock(&self.readers);
+        let mut readers = self.readers.lock();
         readers.retain(|reader| reader.strong_count() > 0);
         if let Some(health) = readers.iter().find_map(Weak::upgrade) {
             report(&health);
@@ -180,7 +180,7 @@ impl SharedTable {
 
     /// Returns a reader. Blocks until the table is loaded.
     pub fn open(&self, health: HealthReporter) -> Checked<TableReader> {
-        let mut shared = lock(&self.loaded);
+        let mut shared = self.loaded.lock();
         let loaded = match shared.upgrade() {
             Some(loaded) => loaded,
             None => {
@@ -188,9 +188,9 @@ impl SharedTable {
             }
         };
         *shared = Arc::downgrade(&loaded);
-        let index = Arc::clone(&lock(&loaded.index));
+        let index = Arc::clone(&loaded.index.lock());
         let health = Arc::new(health);
-        lock(&loaded.readers).push(Arc::downgrade(&health));
+        loaded.readers.lock().push(Arc::downgrade(&health));
         Ok(TableReader { loaded, index, version: 0, _health: health })
     }
 
@@ -215,7 +215,7 @@ impl TableReader {
     pub fn update(&mut self) {
         let version = self.loaded.version.load(Ordering::Acquire);
         if version != self.version {
-            let latest = Arc::clone(&lock(&self.loaded.index));
+            let latest = Arc::clone(&self.loaded.index.lock());
             (self.index, self.version) = (latest, version);
         }
     }

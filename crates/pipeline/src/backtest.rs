@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize as _, Serialize};
 use squall::{Bolt, BoltContext, Collector, HealthReporter, Timestamp, TopologyBuilder, Tuple, Value};
 use squall_formats::Fields;
@@ -67,7 +68,7 @@ struct Recorded {
 impl Backtest {
     /// Returns the episodes in the order of their start, and the totals of every rule.
     pub fn results(&self) -> (Vec<Episode>, BTreeMap<String, RuleTotals>) {
-        let mut episodes = self.recorded.lock().unwrap_or_else(PoisonError::into_inner).episodes.clone();
+        let mut episodes = self.recorded.lock().episodes.clone();
         episodes.sort();
         let mut totals: BTreeMap<_, _> = self.rules.iter().map(|rule| (rule.clone(), RuleTotals::default())).collect();
         for episode in &episodes {
@@ -200,7 +201,7 @@ impl Bolt for Recorder {
 
     fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> squall::Result {
         let (started_at, at) = (tuple.field("started_at")?, tuple.field("at")?);
-        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.recorded.lock();
         // The key is all that comes before these columns, except for an alert's `rule`.
         let end = if self.is_alert { "state" } else { "started_at" };
         let key = self.columns.iter().cloned().zip(tuple.values().iter().map(Value::to_string));

@@ -1,9 +1,10 @@
 //! The checkpoint that is served for each pipeline.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use squall_proto::v1;
 use squall_types::result::{Position, Scope};
 use tokio::sync::watch;
@@ -154,11 +155,11 @@ impl Catalog {
 
     pub fn insert(&self, view: watch::Receiver<Arc<View>>) {
         let name = view.borrow().pipeline.clone();
-        self.pipelines.write().unwrap_or_else(PoisonError::into_inner).insert(name, view);
+        self.pipelines.write().insert(name, view);
     }
 
     pub fn remove(&self, pipeline: &str) {
-        self.pipelines.write().unwrap_or_else(PoisonError::into_inner).remove(pipeline);
+        self.pipelines.write().remove(pipeline);
     }
 
     /// Waits until the server knows the pipelines. Until then, a missing result would look like an unknown one.
@@ -173,7 +174,7 @@ impl Catalog {
 
     /// Returns the pipelines that a scope reaches.
     pub fn views(&self, scope: &Scope) -> Vec<Arc<View>> {
-        let pipelines = self.pipelines.read().unwrap_or_else(PoisonError::into_inner);
+        let pipelines = self.pipelines.read();
         pipelines.iter().filter(|(name, _)| scope.reaches(name)).map(|(_, view)| Arc::clone(&view.borrow())).collect()
     }
 
@@ -182,7 +183,7 @@ impl Catalog {
             return Err(forbidden(pipeline));
         }
 
-        let pipelines = self.pipelines.read().unwrap_or_else(PoisonError::into_inner);
+        let pipelines = self.pipelines.read();
         pipelines.get(pipeline).cloned().ok_or_else(|| {
             let known = pipelines.keys().map(String::as_str).filter(|name| scope.reaches(name));
             let next_step = suggest(pipeline, known, "apply a pipeline that has a [result.NAME] section");

@@ -5,16 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use squall_component::checkpoint::format::{Checkpoint, Head, Manifest, ResultRuns};
 use squall_proto::internal::{FedPipeline, FeedUpdate};
 use squall_proto::v1;
 use squall_state::Pool;
+use squall_types::Code;
 use squall_types::result::{Position, Scope};
-use squall_types::{Code, lock};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -125,7 +126,7 @@ impl Loaders {
                 pipeline.task.abort();
             }
             self.catalog.remove(name);
-            lock(&self.usage).remove(name);
+            self.usage.lock().remove(name);
         }
 
         for fed in update.changed {
@@ -174,7 +175,7 @@ impl Loaders {
 
     /// Records the size of a pipeline's results, unless all results would then exceed a limit.
     fn reserve(&self, pipeline: &str, wanted: Usage) -> Result<(), Failure> {
-        let mut usage = lock(&self.usage);
+        let mut usage = self.usage.lock();
         let others = || usage.iter().filter(|(name, _)| *name != pipeline).map(|(_, usage)| usage);
 
         if others().map(|it| it.disk).sum::<u64>() + wanted.disk > self.limits.disk {

@@ -2,8 +2,9 @@
 
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall_daemon::certs;
 use squall_state::{Pool, PoolOptions};
 use tokio::net::TcpListener;

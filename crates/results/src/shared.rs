@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_daemon::Sha256;
 use squall_proto::Failure;
-use squall_types::lock;
 use squall_types::result::Scope;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -67,13 +67,13 @@ impl Shared {
     /// Returns the results that a token may read. It is empty for a client without one.
     pub async fn authenticate(&self, token: &str) -> Result<Scope> {
         let hash = Sha256::of(token.as_bytes());
-        if let Some(known) = lock(&self.tokens).get(&hash).filter(|it| it.asked.elapsed() < CHECK_EVERY) {
+        if let Some(known) = self.tokens.lock().get(&hash).filter(|it| it.asked.elapsed() < CHECK_EVERY) {
             return Ok(known.scope.clone());
         }
 
         let answer = self.feed.authenticate(token).await;
         let now = Instant::now();
-        let mut tokens = lock(&self.tokens);
+        let mut tokens = self.tokens.lock();
         let status = match answer {
             Ok(scope) => {
                 if tokens.len() >= MAX_TOKENS {

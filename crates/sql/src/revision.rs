@@ -7,11 +7,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use sqlparser::tokenizer::Span;
-use squall_types::lock;
 
 /// The rules by which queries are planned. State fits only the revision that wrote it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +61,7 @@ struct Collected {
 impl Notes {
     /// Describes the expressions and joins that the first two revisions may compute differently, in the order of the text.
     pub fn corrections(&self) -> Vec<String> {
-        let places = &lock(&self.0).places;
+        let places = &self.0.lock().places;
         let is_inner = |(span, text): &(Span, String)| {
             *span != Span::empty()
                 && places.iter().any(|(outer, longer)| outer.union(span) == *outer && longer.len() > text.len())
@@ -75,19 +75,19 @@ impl Notes {
     pub fn corrections_since(&self, revision: Revision) -> Vec<String> {
         let mut parts = if revision < Revision::Second { self.corrections() } else { Vec::new() };
         if revision < Revision::Third {
-            parts.extend(lock(&self.0).third_places.iter().cloned());
+            parts.extend(self.0.lock().third_places.iter().cloned());
         }
         parts
     }
 
     /// Describes the parts that are valid, but may not do what their author expects.
     pub fn warnings(&self) -> Vec<String> {
-        lock(&self.0).warnings.iter().cloned().collect()
+        self.0.lock().warnings.iter().cloned().collect()
     }
 
     /// Returns `true` if a warning is about a form that Flink's [dialect](crate::Dialect) would replace.
     pub fn differs_from_flink(&self) -> bool {
-        lock(&self.0).differs_from_flink
+        self.0.lock().differs_from_flink
     }
 }
 
@@ -148,7 +148,7 @@ impl Rules {
     /// Notes a place where the revision can matter.
     pub fn note(&self, span: Span, description: &dyn Display) {
         if let Some(notes) = self.notes.as_ref().filter(|_| !self.is_fixed) {
-            lock(&notes.0).places.insert((span, description.to_string()));
+            notes.0.lock().places.insert((span, description.to_string()));
         }
     }
 
@@ -168,14 +168,14 @@ impl Rules {
     /// Notes a part that the third revision changes, and returns `true` if that revision applies.
     pub fn corrects_in_third(&self, description: &dyn Display) -> bool {
         if let Some(notes) = self.notes.as_ref().filter(|_| !self.is_fixed) {
-            lock(&notes.0).third_places.insert(description.to_string());
+            notes.0.lock().third_places.insert(description.to_string());
         }
         self.is_third()
     }
 
     pub fn warn(&self, warning: String) {
         if let Some(notes) = &self.notes {
-            lock(&notes.0).warnings.insert(warning);
+            notes.0.lock().warnings.insert(warning);
         }
     }
 
@@ -183,7 +183,7 @@ impl Rules {
     pub fn warn_of_flink(&self, warning: String) {
         self.warn(warning);
         if let Some(notes) = &self.notes {
-            lock(&notes.0).differs_from_flink = true;
+            notes.0.lock().differs_from_flink = true;
         }
     }
 
@@ -210,7 +210,7 @@ impl Rules {
                 first_decimals,
                 ..Self::default()
             });
-            let collected = std::mem::take(&mut *lock(&notes.0));
+            let collected = std::mem::take(&mut *notes.0.lock());
             (result, collected)
         };
         let (mut old, before) = pass(Revision::First, Arc::default());

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::{
     AsyncBolt, AsyncCollector, Bolt, Collector, Declarer, Next, OwnedTuple, Result, Spout, SpoutCollector, Timestamp,
     TopologyBuilder, Tuple,
@@ -69,7 +69,7 @@ impl Locate {
     }
 
     async fn ask(&self, user: i64) -> std::io::Result<String> {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free = self.free.lock().pop();
         let mut connection = match free {
             Some(connection) => connection,
             None => BufStream::new(TcpStream::connect(self.server).await?),
@@ -79,7 +79,7 @@ impl Locate {
         let mut country = String::new();
         connection.read_line(&mut country).await?;
         // Only healthy connections return to the pool: an error above drops the connection.
-        self.free.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        self.free.lock().push(connection);
         Ok(country.trim_end().to_owned())
     }
 }

@@ -1,9 +1,10 @@
 //! A bounded channel that feeds rows into a topology from other code in the same process.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use squall_engine::ledger::FailureKind;
 use squall_runtime::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use squall_types::{IntoRow, TaskId};
@@ -105,7 +106,7 @@ impl<R> Drop for Hold<R> {
 
 impl<R> Shared<R> {
     fn lock(&self) -> MutexGuard<'_, Queue<R>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     fn close(&self) {
@@ -160,7 +161,8 @@ impl<R> Feeder<R> {
     pub fn feed(&self, row: R) -> std::result::Result<(), FeedError> {
         let shared = self.shared();
         let full = |queue: &mut Queue<R>| queue.is_open().is_ok() && queue.rows.len() >= shared.capacity;
-        let mut queue = shared.changed.wait_while(shared.lock(), full).unwrap_or_else(PoisonError::into_inner);
+        let mut queue = shared.lock();
+        shared.changed.wait_while(&mut queue, full);
         queue.is_open()?;
         queue.put(row);
         Ok(())
@@ -211,7 +213,7 @@ impl<R> Feeder<R> {
             if left.is_zero() {
                 return false;
             }
-            queue = shared.changed.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0;
+            shared.changed.wait_for(&mut queue, left);
         }
         true
     }

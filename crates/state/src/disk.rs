@@ -3,7 +3,9 @@
 //! Such a write is repeated in the background, and tasks keep their changes in memory meanwhile. The pool's owner
 //! bounds those changes by pausing the input.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::pool::Pool;
 
@@ -25,7 +27,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     pub fn is_full(&self) -> bool {
@@ -34,7 +36,7 @@ impl Disk {
 
     /// Blocks until a job has ended. Returns `false` if the disk is full before that.
     pub fn wait_for_job(&self, has_ended: impl Fn() -> bool) -> bool {
-        drop(self.changed.wait_while(self.lock(), |waiting| waiting.writes == 0 && !has_ended()));
+        self.changed.wait_while(&mut self.lock(), |waiting| waiting.writes == 0 && !has_ended());
         has_ended()
     }
 

@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -25,15 +27,14 @@ struct Shared {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Waits for work. Returns `None` once the queue is closed.
     fn next(&self) -> Option<Work> {
         let mut queue = self.queue();
         queue.idle += 1;
-        let waited = self.changed.wait_while(queue, |queue| queue.work.is_empty() && !queue.is_closed);
-        let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while(&mut queue, |queue| queue.work.is_empty() && !queue.is_closed);
         queue.idle -= 1;
         queue.work.pop_front()
     }

@@ -4,12 +4,12 @@ use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall_subprocess::Process;
 
 use crate::error::StormError;
-use crate::jvm::lock;
 
 /// Java's launcher prints the cause of a failure first, and then two general lines.
 const FIRST_LINES: usize = 3;
@@ -30,7 +30,7 @@ impl Java {
         let lines = Arc::clone(&first_lines);
         let log = move |line: &str| {
             let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
-            let mut lines = lock(&lines);
+            let mut lines = lines.lock();
             if lines.len() < FIRST_LINES {
                 lines.push(line.to_owned());
             }
@@ -44,7 +44,7 @@ impl Java {
 
     /// Ends the process unless it exits soon, and returns its exit status.
     pub fn finish(&self) -> String {
-        let mut process = lock(&self.process);
+        let mut process = self.process.lock();
         let ending = process.finish();
         process.status().map_or(ending, |status| status.to_string())
     }
@@ -52,13 +52,13 @@ impl Java {
     /// Like [`finish`](Self::finish), with the output of a JVM that has not started.
     pub fn explain_start(&self) -> String {
         let status = self.finish();
-        let lines = lock(&self.first_lines);
+        let lines = self.first_lines.lock();
         if lines.is_empty() { status } else { format!("{status}; its output began with: {}", lines.join("; ")) }
     }
 
     /// Ends the process unless it exits soon. Returns its exit status and last output as the error, unless it succeeded.
     pub fn result(&self) -> Result<(), String> {
-        let mut process = lock(&self.process);
+        let mut process = self.process.lock();
         let ending = process.finish();
         if process.has_succeeded() { Ok(()) } else { Err(ending) }
     }

@@ -6,11 +6,12 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use squall::metrics::Gauge;
 use squall::{HealthReporter, Severity, TaskId};
 
@@ -24,10 +25,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 /// A task that has not started after this many heartbeats waits for the topology's activation.
 const IDLE_HEARTBEATS: u32 = 3;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A topology in a running JVM. Dropping it ends the topology, and the JVM unless a main class uses that too.
 pub(crate) struct Jvm {
@@ -84,7 +81,7 @@ impl Jvm {
             }
 
             let _ = state.started.set(());
-            for endpoint in std::mem::take(&mut *lock(&state.endpoints)).into_values() {
+            for endpoint in std::mem::take(&mut *state.endpoints.lock()).into_values() {
                 endpoint.health.fatal("the JVM has ended");
                 endpoint.waker.wake();
             }
@@ -117,7 +114,7 @@ impl Jvm {
             return;
         }
 
-        for endpoint in lock(&self.shared.endpoints).values() {
+        for endpoint in self.shared.endpoints.lock().values() {
             endpoint.waker.wake_by_ref();
         }
     }
@@ -135,7 +132,7 @@ impl Jvm {
         let arrived = Arc::new(AtomicUsize::new(0));
         let endpoint =
             Endpoint { frames: sender, arrived: Arc::clone(&arrived), waker, health, lag, idle_heartbeats: Some(0) };
-        lock(&self.shared.endpoints).insert(id, endpoint);
+        self.shared.endpoints.lock().insert(id, endpoint);
 
         let channel =
             Channel { jvm: Arc::clone(self), id, frames: Some(frames), arrived, received: 0, has_started: false };
@@ -147,16 +144,16 @@ impl Jvm {
 impl Drop for Jvm {
     fn drop(&mut self) {
         self.shared.has_ended.store(true, Ordering::SeqCst);
-        lock(&self.shared.endpoints).clear();
+        self.shared.endpoints.lock().clear();
 
         // The JVM runs the worker hooks, and then closes its end.
-        let _ = lock(&self.socket).shutdown(Shutdown::Write);
+        let _ = self.socket.lock().shutdown(Shutdown::Write);
         let deadline = Instant::now() + STOP_TIMEOUT;
         while self.reader.as_ref().is_some_and(|it| !it.is_finished()) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
 
-        let _ = lock(&self.socket).shutdown(Shutdown::Both);
+        let _ = self.socket.lock().shutdown(Shutdown::Both);
         let _ = self.reader.take().map(JoinHandle::join);
     }
 }
@@ -187,7 +184,7 @@ impl Shared {
             return;
         }
 
-        for endpoint in lock(&self.endpoints).values_mut() {
+        for endpoint in self.endpoints.lock().values_mut() {
             let Some(heartbeats) = &mut endpoint.idle_heartbeats else { continue };
             *heartbeats = heartbeats.saturating_add(1);
             if *heartbeats == IDLE_HEARTBEATS {
@@ -218,7 +215,7 @@ impl Shared {
     }
 
     fn dispatch(&self, frame: Frame) -> Result<(), Malformed> {
-        let mut endpoints = lock(&self.endpoints);
+        let mut endpoints = self.endpoints.lock();
         let Some(Endpoint { frames, arrived, waker, health, lag, .. }) = endpoints.get(&frame.channel) else {
             return Ok(());
         };
@@ -273,7 +270,7 @@ impl Channel {
             return;
         }
 
-        if let Some(endpoint) = lock(&self.jvm.shared.endpoints).get_mut(&self.id) {
+        if let Some(endpoint) = self.jvm.shared.endpoints.lock().get_mut(&self.id) {
             endpoint.idle_heartbeats = None;
             endpoint.health.begin_opening();
         }
@@ -287,7 +284,7 @@ impl Channel {
     pub fn send(&self, kind: u8, body: &[u8]) {
         let frame = Frame::encode(self.id, kind, body);
         // If the JVM has ended, the reading thread reports that.
-        let _ = lock(&self.jvm.socket).write_all(&frame);
+        let _ = self.jvm.socket.lock().write_all(&frame);
     }
 
     /// Returns the body of the next data frame, or `None` if none arrives within `timeout`.
@@ -310,7 +307,7 @@ impl Channel {
     /// Ends the JVM as if it had crashed. After an invalid message, no task's output can be trusted.
     pub fn abort(&mut self) {
         self.frames = None;
-        let _ = lock(&self.jvm.socket).shutdown(Shutdown::Both);
+        let _ = self.jvm.socket.lock().shutdown(Shutdown::Both);
     }
 
     /// Asks the task to close, and discards its further output.
@@ -322,12 +319,12 @@ impl Channel {
 
     /// Replaces the waker, which is also woken when the task has closed.
     pub fn set_waker(&self, waker: &Waker) {
-        lock(&self.jvm.shared.endpoints).entry(self.id).and_modify(|it| it.waker.clone_from(waker));
+        self.jvm.shared.endpoints.lock().entry(self.id).and_modify(|it| it.waker.clone_from(waker));
     }
 
     /// Returns `true` if the task has closed, or the JVM has ended.
     pub fn is_closed(&self) -> bool {
-        self.jvm.shared.has_ended.load(Ordering::SeqCst) || !lock(&self.jvm.shared.endpoints).contains_key(&self.id)
+        self.jvm.shared.has_ended.load(Ordering::SeqCst) || !self.jvm.shared.endpoints.lock().contains_key(&self.id)
     }
 }
 

@@ -28,7 +28,6 @@ pub mod result;
 mod row;
 pub mod setting;
 pub mod size;
-mod sync;
 pub mod topology;
 mod tuple;
 mod value;
@@ -44,7 +43,6 @@ pub use ids::{ComponentId, EdgeId, Incarnation, KeyGroup, RootId, Sequence, Stre
 pub use nearest::nearest;
 pub use problem::{ProblemKind, ServerAddress};
 pub use row::{FromTuple, FromValue, IntoRow, RowError, RowWriter, ToValue};
-pub use sync::lock;
 pub use tuple::{OwnedTuple, Schema, Tuple, Verified};
 pub use value::{
     Bytes, Decimal, DecimalError, MAX_DEPTH, MAX_JSON_MEMORY, Map, Str, Timestamp, TimestampError, TypeMismatch, Value,

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall_daemon::certs::{DaemonCertificate, SlotCredential};
 use squall_daemon::chain;
@@ -77,7 +78,7 @@ impl Keys {
     /// Returns the slot's certificate for `program`, and creates it if needed. Returns `None` if slots use plain text.
     pub(crate) fn credential(&self, worker: &WorkerName, number: u16, program: &Program) -> Option<SlotCredential> {
         self.authorities.as_ref()?;
-        let mut all = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.cache.lock();
         let path = self.folder.join(number.to_string());
         let stored = all.get(&number).filter(|it| it.is_for(program)).cloned();
         if let Some(stored) = stored.or_else(|| read(&path).filter(|it| it.is_for(program))) {

@@ -6,14 +6,14 @@ use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_daemon::{Peers, Sha256};
 use squall_proto::v1;
 use squall_proto::v1::blobs_client::BlobsClient;
 use squall_types::cluster::{BlobId, WorkerName};
-use squall_types::lock;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
@@ -98,7 +98,7 @@ impl Packages {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(self.mode))?;
         }
         let stamp = Stamp::of(&std::fs::metadata(&path)?);
-        if lock(&self.checked).get(&id) == Some(&stamp) {
+        if self.checked.lock().get(&id) == Some(&stamp) {
             return Ok(path);
         }
         let mut hash = Sha256::default();
@@ -108,7 +108,7 @@ impl Packages {
             std::fs::remove_file(&path)?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the package is corrupt"));
         }
-        lock(&self.checked).insert(id, stamp);
+        self.checked.lock().insert(id, stamp);
         Ok(path)
     }
 
@@ -187,14 +187,14 @@ impl Packages {
         let path = self.path(id);
         std::fs::rename(part, &path)?;
         File::open(&self.folder)?.sync_all()?;
-        lock(&self.checked).insert(id, Stamp::of(&std::fs::metadata(&path)?));
+        self.checked.lock().insert(id, Stamp::of(&std::fs::metadata(&path)?));
         Ok(())
     }
 
     /// Removes packages that have long been unused. Returns the number and total size of the remaining ones.
     pub(crate) fn collect(&self, used: &BTreeSet<BlobId>, now: Instant) -> io::Result<(usize, u64)> {
         let (mut count, mut bytes) = (0, 0);
-        let mut unused = lock(&self.unused);
+        let mut unused = self.unused.lock();
         for entry in std::fs::read_dir(&self.folder)? {
             let entry = entry?;
             let (name, length) = (entry.file_name(), entry.metadata()?.len());
@@ -203,7 +203,7 @@ impl Packages {
             let Some(id) = id.filter(|id| !used.contains(id)) else { continue };
             if now.duration_since(*unused.entry(id).or_insert(now)) >= RETENTION {
                 std::fs::remove_file(entry.path())?;
-                lock(&self.checked).remove(&id);
+                self.checked.lock().remove(&id);
                 (count, bytes) = (count - 1, bytes - length);
                 tracing::info!("removed unused package {}", id.short());
             }

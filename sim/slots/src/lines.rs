@@ -4,11 +4,12 @@
 //! Invariant checked here: a slot that has accepted one incarnation of a peer never accepts an earlier one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use squall_runtime::store::Bytes;
 use squall_runtime::transport::memory::Network;
 use squall_runtime::transport::{
@@ -47,7 +48,7 @@ impl Lines {
     }
 
     fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// Makes a process accept connections at this address.
@@ -227,7 +228,7 @@ struct ObservedAcceptor {
 
 impl ObservedAcceptor {
     fn admit_peer(&self, hello: &Hello) {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         let seen = latest.entry(hello.from.clone()).or_insert(hello.incarnation);
         if *seen > hello.incarnation {
             let (from, incarnation) = (&hello.from, hello.incarnation);

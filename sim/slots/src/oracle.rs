@@ -13,8 +13,9 @@
 //!   earlier transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::cluster::{AssignmentVersion, TopologyVersion};
 
 /// A slot process's unique ID.
@@ -131,7 +132,7 @@ pub struct Oracle(Arc<Mutex<State>>);
 
 impl Oracle {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records a violation. Only the first is kept.

@@ -6,9 +6,10 @@ mod pulse;
 mod slots;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_proto::v1;
 use squall_tests::Rng;
 use squall_types::cluster::{AssignmentVersion, SlotId, TopologyName, WorkerName};
@@ -201,7 +202,7 @@ impl WorkerHost {
     }
 
     fn lock(&self) -> MutexGuard<'_, CurrentProcess> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+        self.now.lock()
     }
 }
 

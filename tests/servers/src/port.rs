@@ -1,7 +1,8 @@
 //! Reserves loopback ports.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The range is below the kernel's ephemeral ports, so no client takes a port while its server is down.
 const FIRST: u16 = 12_000;
@@ -33,7 +34,7 @@ impl Port {
         static RESERVED: Mutex<Vec<Port>> = Mutex::new(Vec::new());
         let port = Self::reserve();
         let address = (Ipv4Addr::LOCALHOST, port.number).into();
-        RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(port);
+        RESERVED.lock().push(port);
         address
     }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -115,7 +116,7 @@ impl State {
 
     /// Looks up or registers a posted schema, or returns one by its id.
     fn registered(&self, path: &str, request: String) -> Option<String> {
-        let mut posted = self.posted.lock().expect("no request has panicked");
+        let mut posted = self.posted.lock();
         if let Some(id) = path.strip_prefix("/schemas/ids/") {
             return posted.get(id.parse::<usize>().ok()?.checked_sub(1)?).cloned();
         }

@@ -1,16 +1,16 @@
 //! Implements `--wait` by polling until a change takes effect.
 
 use std::future::Future;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::topology::Topology;
 use squall_types::topology::settings::STORM_JAR;
-use squall_types::{codes, duration, lock};
+use squall_types::{codes, duration};
 use tokio::time::Instant;
 
 use super::ids::now;
@@ -112,12 +112,12 @@ pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version
         let is_early = began.elapsed() < EARLY || !topology.unapplied.is_empty();
         let failure = || not_working(name, topology).map(|it| Unmet { achievable: it.achievable || is_early, ..it });
 
-        lock(&unproven).clone_from(&topology.unproven);
+        unproven.lock().clone_from(&topology.unproven);
         not_upgraded(name, topology, version).or_else(failure)
     })
     .await?;
 
-    for component in lock(&unproven).iter() {
+    for component in unproven.lock().iter() {
         eprintln!(
             "warning: {component} of {name} is unproven, because it has had no row; the change is undone if its first \
              row is refused during standby"

@@ -1,9 +1,10 @@
 //! The checkpoint state that the lanes and sinks of one slot share.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_state::Sealed;
 use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
@@ -259,7 +260,7 @@ impl Participant {
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, Members> {
-        self.0.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.members.lock()
     }
 
     /// Registers a lane. Every checkpoint waits for it.

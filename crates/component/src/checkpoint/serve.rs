@@ -1,13 +1,13 @@
 //! Runs a participant: passes commands to the lanes, transfers their files and combines their reports.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
-use squall_types::{TaskId, codes, lock};
+use parking_lot::Mutex;
+use squall_types::{TaskId, codes};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -122,7 +122,7 @@ impl Participant {
             let requested = server.requests.first().copied();
             // Report a full disk only once the slot runs. The coordinator answers with a command, which would start
             // slots that are still restoring.
-            let is_full = lock(&upload_errors).blocked > 0 || server.full_disk.is_some() && self.progress().running;
+            let is_full = upload_errors.lock().blocked > 0 || server.full_disk.is_some() && self.progress().running;
             let changed = (std::mem::replace(&mut server.is_full, is_full) != is_full).then_some(Report::Full(is_full));
             let report = match changed.or_else(|| server.answer(self, uploads.is_empty())) {
                 Some(report) => Some(report),
@@ -158,7 +158,7 @@ impl Participant {
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
-                        let error = lock(&upload_errors).error.take().or_else(|| server.full_disk.clone());
+                        let error = upload_errors.lock().error.take().or_else(|| server.full_disk.clone());
                         Some(server.explain(self, error))
                     }
                 },
@@ -208,7 +208,7 @@ async fn upload_file(pack: Pack, store: &dyn Store, upload_errors: &Mutex<Upload
     let mut record = |error: &StoreError| {
         let is_newly_blocked =
             error.code() == codes::CHECKPOINT_STORE_FULL && !std::mem::replace(&mut is_blocked, true);
-        let upload_errors = &mut *lock(upload_errors);
+        let upload_errors = &mut *upload_errors.lock();
         if is_newly_blocked && upload_errors.blocked == 0 {
             tracing::error!(code = %error.code(), "{PAUSED_CAUSE}: {error}");
         }
@@ -216,7 +216,7 @@ async fn upload_file(pack: Pack, store: &dyn Store, upload_errors: &Mutex<Upload
             (Some(error.to_string()), upload_errors.blocked + usize::from(is_newly_blocked));
     };
     let result = retry!(pack.put(store), &mut record);
-    lock(upload_errors).blocked -= usize::from(is_blocked);
+    upload_errors.lock().blocked -= usize::from(is_blocked);
     result
 }
 

@@ -3,9 +3,10 @@
 mod reporter;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::{Code, ComponentId};
 use tokio::time::Instant;
 
@@ -93,7 +94,7 @@ pub struct Health(Arc<Mutex<Inner>>);
 
 impl Health {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the current issues.

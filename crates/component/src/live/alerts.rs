@@ -1,11 +1,12 @@
 //! Shares the currently firing alerts (open episodes) of an alert bolt's tasks with readers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall_proto::live::{MAX_ALERTS, alert_list_name};
 use squall_proto::v1;
-use squall_types::{Value, lock};
+use squall_types::Value;
 
 use super::cell::{row_json, shortened};
 
@@ -24,13 +25,13 @@ impl SharedAlerts {
     /// Replaces a task's list with an empty one, and returns it.
     pub fn replace(&self, task: u32, columns: Vec<String>) -> AlertList {
         let list = AlertList(Arc::new(Mutex::new(Content { columns, ..Content::default() })));
-        lock(&self.0).insert(task, list.clone());
+        self.0.lock().insert(task, list.clone());
         list
     }
 
     /// Renders the complete lists whose tasks are not in `sent`, and adds those tasks to it.
     pub fn unsent(&self, sent: &mut BTreeSet<u32>) -> Vec<v1::ViewUpdate> {
-        let lists = lock(&self.0).clone();
+        let lists = self.0.lock().clone();
         let mut updates = Vec::new();
         for (task, list) in lists {
             if !sent.contains(&task)
@@ -60,22 +61,22 @@ pub struct AlertList(Arc<Mutex<Content>>);
 impl AlertList {
     /// Adds an episode.
     pub fn insert(&self, started_at: i64, id: Value, row: Vec<Value>) {
-        lock(&self.0).rows.insert((started_at, id), row);
+        self.0.lock().rows.insert((started_at, id), row);
     }
 
     /// Removes an episode.
     pub fn remove(&self, started_at: i64, id: Value) {
-        lock(&self.0).rows.remove(&(started_at, id));
+        self.0.lock().rows.remove(&(started_at, id));
     }
 
     /// Records that the list has all of the task's open episodes.
     pub fn complete(&self) {
-        lock(&self.0).is_complete = true;
+        self.0.lock().is_complete = true;
     }
 
     /// Renders the oldest episodes, or returns `None` if the list is incomplete. `received` counts all episodes.
     fn render(&self, task: u32) -> Option<v1::ViewUpdate> {
-        let content = lock(&self.0);
+        let content = self.0.lock();
         if !content.is_complete {
             return None;
         }

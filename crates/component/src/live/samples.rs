@@ -1,9 +1,9 @@
 //! Keeps a component's recent rejected, skipped and late records for taps.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::{TaskId, Value};
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ pub(crate) struct Samples(Mutex<Kept>);
 
 impl Samples {
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Offers a record. `describe` returns its text, position and reason, and is called only if the record is kept.

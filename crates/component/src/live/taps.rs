@@ -3,10 +3,11 @@
 //! A reader grants one credit for each row that it wants. Lanes offer whole runs of rows and copy only as many as there
 //! is credit for, so the cost of a tap does not grow with the stream's rate.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use squall_types::{TaskId, Value};
 
 use super::Live;
@@ -58,13 +59,13 @@ impl Taps {
 
     /// Offers `count` rows of a stream to its taps. `row` returns a row's task and values by index.
     pub fn offer<'v>(&self, stream: usize, count: u32, at_ns: u64, row: impl Fn(usize) -> (TaskId, &'v [Value])) {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.read();
         for sampler in open.iter().filter(|sampler| sampler.stream == stream) {
             let spend = |credit: u32| (credit > 0).then(|| credit.saturating_sub(count));
             let granted = sampler.credit.fetch_update(Relaxed, Relaxed, spend).unwrap_or(0).min(count) as usize;
             let mut kept = 0;
             if granted > 0 {
-                let mut buffer = sampler.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut buffer = sampler.buffer.lock();
                 for (task, values) in (0..granted).map(|nth| row(nth * count as usize / granted)) {
                     kept += u32::from(buffer.push(at_ns, task, values));
                 }
@@ -74,7 +75,7 @@ impl Taps {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Vec<Arc<Sampler>>) -> T) -> T {
-        let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.write();
         let result = change(&mut open);
         self.any_open.store(!open.is_empty(), Relaxed);
         result
@@ -115,7 +116,7 @@ impl OpenTap {
 
     /// Returns the samples and the number of skipped rows since the last call, and grants credit for `elapsed`.
     pub fn take(&mut self, elapsed: Duration) -> (Vec<Sample>, u64) {
-        let buffer = std::mem::take(&mut *self.sampler.buffer.lock().unwrap_or_else(PoisonError::into_inner));
+        let buffer = std::mem::take(&mut *self.sampler.buffer.lock());
         let earned = self.fraction + f64::from(self.rate) * elapsed.as_secs_f64();
         self.fraction = earned.fract();
         let grant = |credit: u32| Some(credit.saturating_add(earned as u32).min(self.rate));

@@ -1,7 +1,6 @@
 //! Event-time metrics: each node's watermark, and when each spout task last advanced its own.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::{Mark, TaskId};
 
 use crate::health::{ComponentIssue, Report};
@@ -29,7 +28,7 @@ pub struct EventTimes(Mutex<Inner>);
 
 impl EventTimes {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records the mark that the node has received.

@@ -9,8 +9,9 @@ mod snapshot;
 mod state;
 mod user;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::Spread;
 
 pub use event_time::{ComponentStatus, EventTimes, TaskTime};
@@ -163,7 +164,7 @@ impl NodeMetrics {
     #[inline]
     pub fn tasks(&self) -> MutexGuard<'_, Vec<TaskMetrics>> {
         // Only additions happen under the lock, so the data is valid after a panic.
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     /// Adds to the time the lane was blocked by backpressure.

@@ -1,10 +1,11 @@
 //! User-defined counters, gauges, histograms and text metrics.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
@@ -88,15 +89,15 @@ impl Histogram {
 
     /// Records a value `count` times.
     pub fn record_n(&self, value: u64, count: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).record(value, count);
+        self.0.lock().record(value, count);
     }
 
     fn snapshot(&self) -> LatencySnapshot {
-        LatencySnapshot::of(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        LatencySnapshot::of(&self.0.lock())
     }
 
     fn spread(&self) -> Spread {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).spread()
+        self.0.lock().spread()
     }
 }
 
@@ -110,14 +111,14 @@ impl Text {
 
     /// Sets the value, truncating it to [`LONGEST`](Self::LONGEST) bytes.
     pub fn set(&self, text: &str) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         kept.clear();
         kept.push_str(&text[..text.floor_char_boundary(Self::LONGEST)]);
     }
 
     /// Returns the current value.
     pub fn get(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -167,7 +168,7 @@ impl UserSnapshot {
 
 impl UserMetrics {
     fn with<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
-        f(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.registry.lock())
     }
 
     /// Returns the named counter, creating it if needed.

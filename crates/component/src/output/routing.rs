@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use squall_engine::nearness::Nearness;
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{Batch, TaskId};
@@ -170,7 +171,7 @@ impl SharedRoutes {
 
     /// Returns `true` if all lanes follow this version or a newer one, and so send nothing over older routes.
     pub fn is_followed(&self, version: u64) -> bool {
-        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = self.subscribers.lock();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.iter().filter_map(Weak::upgrade).all(|seen| seen.load(Ordering::Acquire) >= version)
     }
@@ -182,14 +183,13 @@ impl SharedRoutes {
 
     /// Returns the current table.
     pub fn now(&self) -> Arc<RoutingTable> {
-        self.routing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.routing.lock().clone()
     }
 
     /// Publishes a new table, and releases the lanes that wait for a missing route. Other lanes notice it when they
     /// next wake.
     pub fn publish(&self, routing: RoutingTable) {
-        let before =
-            std::mem::replace(&mut *self.routing.lock().unwrap_or_else(PoisonError::into_inner), Arc::new(routing));
+        let before = std::mem::replace(&mut *self.routing.lock(), Arc::new(routing));
         self.version.fetch_add(1, Ordering::Release);
         self.routes_changed.notify_waiters();
         // Release the senders that wait for a route, but never close the `lost` inbox, which must accept everything.
@@ -212,7 +212,7 @@ impl RouteSubscriber {
         // The version is read first, so that a table published in between is taken again.
         let seen = shared_routes.version();
         let follows = Arc::new(AtomicU64::new(seen));
-        shared_routes.subscribers.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&follows));
+        shared_routes.subscribers.lock().push(Arc::downgrade(&follows));
         let routing = shared_routes.now();
         (Self { shared_routes, seen, follows }, routing)
     }

@@ -1,7 +1,8 @@
 //! Assigns a number to each local or remote lane that sends to an input.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::TaskId;
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
@@ -59,7 +60,7 @@ impl Senders {
 
     fn lock(&self) -> MutexGuard<'_, Vec<Sender>> {
         // No code under the lock can panic.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Returns the number of a local or remote lane with these tasks, and assigns one if it is new. Returns `None` if

@@ -9,12 +9,13 @@
 //! A swap reads the cell and replaces it on the condition that its ETag is unchanged.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode, UpdateVersion};
+use parking_lot::Mutex;
 use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, is_valid_name};
 use squall_types::codes;
 use tokio::runtime::Runtime;
@@ -77,7 +78,7 @@ impl Drop for Bucket {
 impl Shared {
     fn session(&self) -> Result<Arc<Session>, StoreError> {
         let keys = Keys::resolve(&self.settings)?;
-        let mut current = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.session.lock();
         if let Some(session) = current.as_ref().filter(|session| session.keys == keys) {
             return Ok(session.clone());
         }

@@ -211,10 +211,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::future::ready;
     use std::io::ErrorKind;
-    use std::sync::Mutex;
 
+    use parking_lot::Mutex;
     use squall_engine::state::encode_around;
-    use squall_types::lock;
 
     use super::*;
 
@@ -228,21 +227,21 @@ mod tests {
         }
 
         fn put<'a>(&'a self, name: &'a str, content: Bytes) -> StagingFuture<'a, ()> {
-            let mut files = lock(&self.0);
+            let mut files = self.0.lock();
             let stored = (files.len() < 4).then(|| drop(files.insert(name.to_owned(), content)));
             Box::pin(ready(stored.ok_or_else(|| ErrorKind::StorageFull.into())))
         }
 
         fn get<'a>(&'a self, _: &'a str, name: &'a str) -> StagingFuture<'a, Bytes> {
-            Box::pin(ready(lock(&self.0).get(name).cloned().ok_or_else(|| ErrorKind::NotFound.into())))
+            Box::pin(ready(self.0.lock().get(name).cloned().ok_or_else(|| ErrorKind::NotFound.into())))
         }
 
         fn names(&self) -> StagingFuture<'_, Vec<String>> {
-            Box::pin(ready(Ok(lock(&self.0).keys().cloned().collect())))
+            Box::pin(ready(Ok(self.0.lock().keys().cloned().collect())))
         }
 
         fn delete<'a>(&'a self, name: &'a str) -> StagingFuture<'a, ()> {
-            lock(&self.0).remove(name);
+            self.0.lock().remove(name);
             Box::pin(ready(Ok(())))
         }
     }

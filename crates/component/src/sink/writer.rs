@@ -1,11 +1,12 @@
 //! Runs one sink task: writes queued rows, decides when to commit, and retries failed calls in place.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::{Backoff, Schema, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -131,7 +132,7 @@ pub struct Link {
 impl Link {
     /// Locks and returns the results that the lane has not taken yet.
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     fn fail(&self, cause: Option<&str>) {

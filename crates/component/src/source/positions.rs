@@ -11,10 +11,11 @@
 //! position, which repeats rows but loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use squall_types::ComponentId;
 use tokio::time::{Instant, sleep, timeout};
@@ -79,7 +80,7 @@ impl Positions {
     }
 
     fn unsaved(&self) -> MutexGuard<'_, Progress> {
-        self.unsaved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unsaved.lock()
     }
 
     /// Records an acked position for the next save.

@@ -1,10 +1,11 @@
 //! State that the tasks of one source share within a slot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_engine::event_time::Alignment;
 use squall_types::topology::{Checked, Kind};
 use squall_types::{ComponentId, Timestamp};
@@ -80,11 +81,11 @@ impl Shared {
 
     /// Returns the backlogs of the sink lanes that limit the source's rate.
     pub fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
-        self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlogs.lock()
     }
 
     fn followed(&self) -> MutexGuard<'_, Followed> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.followed.lock()
     }
 
     /// Returns the progress of the bolts that the source follows, if the slot runs any.
@@ -102,11 +103,11 @@ impl Shared {
     }
 
     pub(super) fn alignment(&self) -> MutexGuard<'_, Alignment> {
-        self.alignment.lock().unwrap_or_else(PoisonError::into_inner)
+        self.alignment.lock()
     }
 
     pub(super) fn limiter(&self) -> MutexGuard<'_, RateLimiter> {
-        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.limiter.lock()
     }
 }
 
@@ -138,7 +139,7 @@ impl SourceRegistry {
 
     /// Saves the acked positions of all sources, and retries until the store has them.
     pub async fn flush_positions(&self) {
-        let sources: Vec<_> = self.sources.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+        let sources: Vec<_> = self.sources.lock().values().cloned().collect();
         for source in sources {
             source.positions.flush().await;
         }
@@ -183,7 +184,7 @@ impl SourceRegistry {
             backlogs: Mutex::default(),
             followed: Mutex::default(),
         };
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.lock();
         sources.entry(component.clone()).or_insert_with(|| Arc::new(create())).clone()
     }
 }

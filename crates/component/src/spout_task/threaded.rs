@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::ledger::FailureKind;
 use squall_types::Mark;
@@ -67,7 +68,7 @@ impl<Id> Link<Id> {
     const AHEAD: usize = 2;
 
     fn lock(&self) -> MutexGuard<'_, Shared<Id>> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     fn send_command(&self, command: Command<Id>) {
@@ -395,9 +396,9 @@ impl<S: Spout> Thread<S> {
             let changed = &self.link.changed;
             if let Some(ns) = until {
                 let left = std::time::Duration::from_nanos(ns.saturating_sub(now_ns));
-                drop(changed.wait_timeout(shared, left).unwrap_or_else(PoisonError::into_inner));
+                changed.wait_for(&mut shared, left);
             } else {
-                drop(changed.wait(shared).unwrap_or_else(PoisonError::into_inner));
+                changed.wait(&mut shared);
             }
         }
     }

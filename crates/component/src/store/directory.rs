@@ -12,11 +12,12 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use squall_types::cluster::checkpoint_files::{HEAD_KEY, is_valid_name};
 use squall_types::codes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -248,7 +249,7 @@ impl Store for DirectoryStore {
             if value.len() > MAX_CELL_BYTES {
                 return Err(StoreError::permanent(format!("a cell holds at most {MAX_CELL_BYTES} bytes")));
             }
-            let _lock = directory.lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _lock = directory.lock.lock();
             if read(&file)?.map(|cell| cell.version) != expected {
                 return Ok(Swap::Conflict);
             }

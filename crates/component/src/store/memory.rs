@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::Mutex;
 
 use bytes::Bytes;
-use squall_types::lock;
+use parking_lot::Mutex;
 
 use super::{Cell, Store, StoreFuture, Swap};
 
@@ -18,11 +17,11 @@ pub struct MemoryStore {
 
 impl Store for MemoryStore {
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
-        Box::pin(ready(Ok(lock(&self.cells).get(key).cloned())))
+        Box::pin(ready(Ok(self.cells.lock().get(key).cloned())))
     }
 
     fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap> {
-        let mut cells = lock(&self.cells);
+        let mut cells = self.cells.lock();
         if cells.get(key).map(|cell| cell.version) != expected {
             return Box::pin(ready(Ok(Swap::Conflict)));
         }
@@ -32,12 +31,12 @@ impl Store for MemoryStore {
     }
 
     fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        lock(&self.files).insert(name.to_owned(), data);
+        self.files.lock().insert(name.to_owned(), data);
         Box::pin(ready(Ok(())))
     }
 
     fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
-        Box::pin(ready(Ok(lock(&self.files).get(name).cloned())))
+        Box::pin(ready(Ok(self.files.lock().get(name).cloned())))
     }
 
     fn takes_large_files(&self) -> bool {
@@ -45,11 +44,11 @@ impl Store for MemoryStore {
     }
 
     fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
-        Box::pin(ready(Ok(lock(&self.files).keys().cloned().collect())))
+        Box::pin(ready(Ok(self.files.lock().keys().cloned().collect())))
     }
 
     fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         names.iter().for_each(|name| drop(files.remove(name)));
         Box::pin(ready(Ok(())))
     }

@@ -7,11 +7,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::ControlFlow::{Break, Continue};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -154,7 +155,7 @@ pub(crate) struct Task {
 
 impl Task {
     fn stored_cursor(&self) -> MutexGuard<'_, Json> {
-        self.cursor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cursor.lock()
     }
 
     /// Returns the state of the broker as a session last saw it. It is saved with the position, so that a later session
@@ -169,7 +170,7 @@ impl Task {
     }
 
     pub(super) fn stored_saved_cursors(&self) -> MutexGuard<'_, Option<Vec<Json>>> {
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.saved.lock()
     }
 
     /// Returns the saved cursors of all tasks by index, including tasks that a rescale has removed. Returns `None` once

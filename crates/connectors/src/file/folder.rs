@@ -6,14 +6,14 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{RecvTimeoutError, Sender};
+use parking_lot::Mutex;
 use squall::{Logger, Timestamp};
 use squall_formats::{Format, Size};
-use squall_types::lock;
 
 use super::output::{Output, sync_parent};
 
@@ -81,7 +81,7 @@ impl Folder {
         let timer = thread::Builder::new().name("squall-roll".to_owned()).spawn(move || {
             let mut wait = TICK;
             while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                let mut state = lock(&shared);
+                let mut state = shared.lock();
                 wait = TICK;
                 if let Err(error) = state.roll(false) {
                     logger.warn(&format!("cannot finish a file in {}: {error}", state.settings.path.display()));
@@ -94,7 +94,7 @@ impl Folder {
 
     /// Appends and syncs whole records. A failed call can be repeated.
     pub fn append(&self, header: &[u8], bytes: &[u8]) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.roll(false)?;
         let current = match state.current.take() {
             Some(current) => current,
@@ -105,7 +105,7 @@ impl Folder {
 
     /// Finishes the current file.
     pub fn close(&self) -> io::Result<()> {
-        lock(&self.state).roll(true)
+        self.state.lock().roll(true)
     }
 }
 

@@ -4,8 +4,9 @@
 //! reports are old. The growth that listings have found since the last report is therefore added to them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall::metrics::{Counter, Gauge};
 use squall::{SplitHandle, SpoutContext};
 
@@ -42,7 +43,7 @@ impl Lag {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {

@@ -4,8 +4,9 @@
 //! number of [lanes](super::lane), chosen by the hash of the ID.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall::{
     Discovery, Logger, Next, RecordBatch, Source, SourceCollector, SourceEvent, Split, SplitHandle, SpoutContext,
@@ -30,7 +31,7 @@ pub(crate) struct Listing(Arc<Mutex<Option<Arc<[Listed]>>>>);
 
 impl Listing {
     pub(crate) fn get(&self) -> Option<Arc<[Listed]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Replaces the listing, and adds the growth since the last one to `lag`.
@@ -39,7 +40,7 @@ impl Listing {
             let size_before = |id| before.binary_search_by(|it| it.id.cmp(id)).map_or(0, |index| before[index].size);
             lag.grow(files.iter().map(|file| file.size.saturating_sub(size_before(&file.id))).sum());
         }
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(files);
+        *self.0.lock() = Some(files);
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::identity::{Inode, inode};
 
@@ -41,7 +42,7 @@ pub(super) struct Backlog(Mutex<State>);
 
 impl Backlog {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn first(&self) -> Option<Waiting> {

@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall::store::{Store, Swap};
 use squall::{Logger, SinkError};
@@ -37,7 +38,7 @@ pub(super) struct Claims {
 impl Claims {
     /// Returns the claim and the version of its cell.
     async fn load(&self) -> Result<(Option<Claim>, Option<u64>), SinkError> {
-        let local = self.local.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let local = self.local.lock().clone();
         let Some((store, key)) = &self.stored else { return Ok((local, None)) };
         let Some(cell) = store.get(key).await.map_err(SinkError::retry)? else { return Ok((local, None)) };
         Ok((Some(serde_json::from_slice(&cell.value).map_err(SinkError::fatal)?), Some(cell.version)))
@@ -50,7 +51,7 @@ impl Claims {
                 return Err(SinkError::retry(io::Error::other("another instance of this sink is starting")));
             }
         }
-        *self.local.lock().unwrap_or_else(PoisonError::into_inner) = Some(claim);
+        *self.local.lock() = Some(claim);
         Ok(())
     }
 }

@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::Receiver;
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde::Serialize;
 use squall::metrics::Text;
 use squall::{
     Discovery, Logger, Next, ProblemKind, RecordBatch, Source, SourceCollector, Split, SplitHandle, SpoutContext,
 };
 use squall_formats::{Decoder, Reader, Step};
-use squall_types::lock;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::IngestOptions;
@@ -150,17 +150,17 @@ impl Source for Ingest {
     }
 
     fn commit(&mut self, _: SplitHandle, upto: &u64) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         while let Some((_, waiter)) = waiting.pop_front_if(|(number, _)| *number <= *upto) {
             // The client may have disconnected.
-            let _ = waiter.answer.send(Ok(std::mem::take(&mut *lock(&waiter.receipt))));
+            let _ = waiter.answer.send(Ok(std::mem::take(&mut *waiter.receipt.lock())));
         }
     }
 
     fn close(&mut self) {
         // Without the feed, the splitter refuses the requests that it has not passed on.
         self.feed = None;
-        lock(&self.waiting).clear();
+        self.waiting.lock().clear();
         if self.server.take().is_some() {
             self.url.set("");
         }
@@ -187,7 +187,7 @@ impl Splitter {
     fn run(&self, deliveries: &Receiver<Delivery>) {
         for (delivery, number) in deliveries.iter().zip(1..) {
             if !self.pass_on(delivery, number) {
-                lock(&self.waiting).clear();
+                self.waiting.lock().clear();
             }
         }
     }
@@ -208,7 +208,7 @@ impl Splitter {
             let is_open = self.sender.submit(chunk.memory(), move || {
                 let mut batch = RecordBatch::with_capacity(decoder.width(), chunk.records());
                 decoder.chunk(&chunk, &mut batch);
-                let mut receipt = lock(&receipt);
+                let mut receipt = receipt.lock();
                 receipt.records += batch.records();
                 receipt.rejected += batch.rejected().len();
                 Event::Batch(split, number - 1, batch)
@@ -217,7 +217,7 @@ impl Splitter {
                 return false;
             }
         }
-        lock(&self.waiting).push_back((number, waiter));
+        self.waiting.lock().push_back((number, waiter));
         self.sender.send(Event::Batch(self.split, number, RecordBatch::new(self.sender.decoder.width())))
     }
 }

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rdkafka::client::{Client, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
@@ -17,7 +18,6 @@ use rdkafka::message::DeliveryResult;
 use rdkafka::producer::ProducerContext;
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 use squall::ProblemKind;
-use squall_types::lock;
 use tokio::sync::Notify;
 
 use super::oauth;
@@ -167,34 +167,34 @@ impl Link {
 
     /// Sets whether the producer runs with `acks = 0`.
     pub(super) fn set_without_acks(&self, without_acks: bool) {
-        lock(&self.0.deliveries).without_acks = without_acks;
+        self.0.deliveries.lock().without_acks = without_acks;
     }
 
     /// Records a successful request.
     pub(super) fn succeeded(&self) {
         self.0.has_connected.store(true, Ordering::Relaxed);
-        *lock(&self.0.cause) = None;
+        *self.0.cause.lock() = None;
     }
 
     /// Returns `true` if a connection has failed since the last successful request.
     pub(super) fn has_failed(&self) -> bool {
-        lock(&self.0.cause).is_some() || lock(&self.0.token_fault).is_some()
+        self.0.cause.lock().is_some() || self.0.token_fault.lock().is_some()
     }
 
     /// Returns the numbers of brokers and of partitions that [`count_partitions`](Self::count_partitions) found.
     pub(super) fn counts(&self) -> (usize, usize) {
-        let topic = lock(&self.0.topic);
+        let topic = self.0.topic.lock();
         (topic.brokers, topic.partitions)
     }
 
     /// Returns the topic's ID, if the client runs with `debug = topic` and the brokers have topic IDs.
     pub(super) fn topic_id(&self) -> Option<String> {
-        lock(&self.0.topic).ids.last().cloned()
+        self.0.topic.lock().ids.last().cloned()
     }
 
     /// Returns the leader epochs by partition, if the client runs with `debug = topic`.
     pub(super) fn leader_epochs(&self) -> BTreeMap<i32, i32> {
-        lock(&self.0.topic).epochs.clone()
+        self.0.topic.lock().epochs.clone()
     }
 
     /// Handles the events of a consumer that fetches nothing, and whose context this is. Call this before a request,
@@ -212,31 +212,31 @@ impl Link {
 
     /// Returns the messages that were delivered since the last call.
     pub(super) fn take_placed(&self) -> Vec<Placed> {
-        std::mem::take(&mut lock(&self.0.deliveries).placed)
+        std::mem::take(&mut self.0.deliveries.lock().placed)
     }
 
     /// Returns the number of delivery reports so far.
     pub(super) fn reports(&self) -> u64 {
-        lock(&self.0.deliveries).reports
+        self.0.deliveries.lock().reports
     }
 
     /// Records that the client will not be used again, and ends the wait for its delivery reports.
     pub(super) fn abandon(&self) {
-        lock(&self.0.deliveries).is_abandoned = true;
+        self.0.deliveries.lock().is_abandoned = true;
         self.0.reported.notify_one();
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        lock(&self.0.deliveries).is_abandoned
+        self.0.deliveries.lock().is_abandoned
     }
 
     /// Describes an unanswered request. Refused credentials count as a wrong setup only if they have never worked.
     pub(super) fn unreachable(&self) -> Fault {
         let brokers = &self.0.brokers;
-        if let Some(fault) = lock(&self.0.token_fault).clone() {
+        if let Some(fault) = self.0.token_fault.lock().clone() {
             return Fault { is_setup: fault.is_setup && !self.0.has_connected.load(Ordering::Relaxed), ..fault };
         }
-        let Some((code, cause)) = lock(&self.0.cause).clone() else {
+        let Some((code, cause)) = self.0.cause.lock().clone() else {
             let message = format!("Kafka at {brokers} has not answered; check the brokers and the network");
             return Fault::new(self.unreachable_kind(), message);
         };
@@ -278,7 +278,7 @@ impl Link {
         self.succeeded();
         match metadata.topics().first().map(|found| (found.error(), found.partitions().len())) {
             Some((None, count)) if count > 0 => {
-                let mut found = lock(&self.0.topic);
+                let mut found = self.0.topic.lock();
                 (found.brokers, found.partitions) = (metadata.brokers().len(), count);
                 Ok(count)
             }
@@ -295,19 +295,19 @@ impl Link {
         while self.is_awaiting_reports() {
             self.0.reported.notified().await;
         }
-        std::mem::take(&mut lock(&self.0.deliveries).failed)
+        std::mem::take(&mut self.0.deliveries.lock().failed)
     }
 
     /// Waits until `sent` further messages are delivered, or one has failed.
     pub(super) async fn first_failure(&self, sent: usize) {
-        lock(&self.0.deliveries).outstanding += sent.cast_signed();
-        while self.is_awaiting_reports() && lock(&self.0.deliveries).failed.is_empty() {
+        self.0.deliveries.lock().outstanding += sent.cast_signed();
+        while self.is_awaiting_reports() && self.0.deliveries.lock().failed.is_empty() {
             self.0.reported.notified().await;
         }
     }
 
     pub(super) fn is_awaiting_reports(&self) -> bool {
-        let deliveries = lock(&self.0.deliveries);
+        let deliveries = self.0.deliveries.lock();
         deliveries.outstanding != 0 && !deliveries.is_abandoned
     }
 }
@@ -319,13 +319,13 @@ impl ClientContext for Link {
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
         self.0.events.fetch_add(1, Ordering::Relaxed);
         let token = oauth::fetch(self.0.oauth.get().ok_or("OAUTHBEARER needs the option `sasl`")?);
-        *lock(&self.0.token_fault) = token.as_ref().err().cloned();
+        *self.0.token_fault.lock() = token.as_ref().err().cloned();
         token.map_err(|fault| fault.message.into())
     }
 
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(facility, "librdkafka: {message}");
-        lock(&self.0.topic).update(message);
+        self.0.topic.lock().update(message);
         self.0.events.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -347,7 +347,7 @@ impl ClientContext for Link {
             ) => {
                 // The suffix holds a duration, which would make each report look like a new problem.
                 let reason = reason.rsplit_once(" (after ").map_or(reason, |(reason, _)| reason);
-                *lock(&self.0.cause) = Some((code, reason.to_owned()));
+                *self.0.cause.lock() = Some((code, reason.to_owned()));
             }
             // The caller of `poll` receives the other errors too.
             _ => {}
@@ -361,7 +361,7 @@ impl ProducerContext for Link {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, report: &DeliveryResult<'_>, number: usize) {
-        let mut deliveries = lock(&self.0.deliveries);
+        let mut deliveries = self.0.deliveries.lock();
         let failure = match report {
             // librdkafka reports a failed batch as delivered, without offsets, once a later one succeeds. That is wrong
             // for a producer's first batches in a partition, where a broker accepts any sequence number.

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use squall::{
     Column, Discovery, HealthReporter, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
@@ -76,7 +77,7 @@ pub(super) struct Listing {
 
 impl Listing {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Object>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.objects.lock()
     }
 
     fn set(&self, objects: Vec<Object>, lag: &Lag) {

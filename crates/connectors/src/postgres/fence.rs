@@ -8,10 +8,10 @@
 //! harmless: it blocks nobody, and still shows a version that has written. For the same reason, only the label of a
 //! transaction identifies a process to terminate.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use squall_types::lock;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{Client, Error};
 
@@ -59,7 +59,7 @@ impl Fence {
             .await?;
 
         // The lease is checked after the transaction has its label, so a new owner that has waited finds that label.
-        let last = *lock(&self.lease);
+        let last = *self.lease.lock();
         if last.is_some_and(|it| it.label == label && it.began.elapsed() < LEASE) {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl Fence {
             end_earlier(client, label, transaction).await?;
         }
 
-        *lock(&self.lease) = Some(Lease { label, began });
+        *self.lease.lock() = Some(Lease { label, began });
         Ok(())
     }
 }

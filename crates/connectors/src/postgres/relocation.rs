@@ -3,11 +3,10 @@
 //! A database with the same tables accepts every row, so nothing else would fail the value's trial.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::Secret;
-use squall_types::lock;
 use tokio_postgres::Client;
 
 use super::connection::{Connection, fault};
@@ -55,7 +54,7 @@ pub(super) async fn connect(url: &Secret, password: Option<&Secret>) -> Result<C
     let Some(previous) = url.previous() else { return Ok(connection) };
 
     let current = url.resolve().map_err(Fault::invalid)?;
-    if lock(&ACCEPTED).contains(&current) {
+    if ACCEPTED.lock().contains(&current) {
         return Ok(connection);
     }
 
@@ -67,7 +66,7 @@ pub(super) async fn connect(url: &Secret, password: Option<&Secret>) -> Result<C
         )));
     }
 
-    lock(&ACCEPTED).insert(current);
+    ACCEPTED.lock().insert(current);
     Ok(connection)
 }
 

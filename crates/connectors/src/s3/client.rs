@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use object_store::Error;
 use object_store::path::Path;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{HealthReporter, ProblemKind, S3Client, S3Store, Secret};
@@ -103,7 +104,7 @@ impl Connection {
 
     /// Returns the client, which is replaced when the keys change.
     pub(super) fn client(&self) -> Result<Arc<S3Client>, Fault> {
-        let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.client.lock();
         if let Some(client) = current.as_ref().filter(|client| client.is_current()) {
             return Ok(client.clone());
         }

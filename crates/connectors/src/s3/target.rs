@@ -1,7 +1,7 @@
 //! Writes objects below a prefix.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
@@ -42,7 +42,7 @@ impl Connection {
 
     /// Aborts failed uploads, whose parts are billed. One that cannot be aborted now is kept for the next call.
     async fn abort_abandoned(&self, client: &S3Client) {
-        let abandoned = || self.abandoned.lock().unwrap_or_else(PoisonError::into_inner);
+        let abandoned = || self.abandoned.lock();
         let uploads = std::mem::take(&mut *abandoned());
         for (path, id) in uploads {
             let abort = async { unless_missing(client.bucket.abort_multipart(&path, &id).await) };
@@ -86,7 +86,7 @@ impl Target for Connection {
         let id = self.request(&client, client.bucket.create_multipart(&path)).await?;
         let uploaded = self.upload_parts(&client, &path, &id, &content).await;
         if uploaded.is_err() {
-            self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).push((path, id));
+            self.abandoned.lock().push((path, id));
         }
         self.abort_abandoned(&client).await;
         uploaded

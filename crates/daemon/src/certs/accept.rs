@@ -3,10 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::time_provider::TimeProvider;
@@ -85,13 +86,13 @@ impl Server {
     }
 
     fn acceptor(&self) -> Option<TlsAcceptor> {
-        self.0.as_ref().map(|it| it.read().unwrap_or_else(PoisonError::into_inner).clone())
+        self.0.as_ref().map(|it| it.read().clone())
     }
 
     /// Makes this server and its clones use the TLS configuration of `other` for new connections.
     pub(super) fn replace(&self, other: &Self) {
         if let Some((current, new)) = self.0.as_ref().zip(other.acceptor()) {
-            *current.write().unwrap_or_else(PoisonError::into_inner) = new;
+            *current.write() = new;
         }
     }
 

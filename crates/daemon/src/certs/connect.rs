@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::RwLock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::ServerName;
 use rustls::time_provider::TimeProvider;
@@ -82,13 +83,13 @@ impl Client {
     }
 
     fn connector(&self) -> Option<TlsConnector> {
-        self.0.as_ref().map(|it| it.read().unwrap_or_else(PoisonError::into_inner).clone())
+        self.0.as_ref().map(|it| it.read().clone())
     }
 
     /// Makes this client and its clones use the TLS configuration of `other` for new connections.
     pub(super) fn replace(&self, other: &Self) {
         if let Some((current, new)) = self.0.as_ref().zip(other.connector()) {
-            *current.write().unwrap_or_else(PoisonError::into_inner) = new;
+            *current.write() = new;
         }
     }
 

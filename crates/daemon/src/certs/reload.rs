@@ -3,9 +3,10 @@
 //! New connections use the newest valid files, and open connections are not interrupted. Files that fail validation
 //! never replace a working certificate.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::cluster::UnixMillis;
 use squall_types::codes;
 use tokio::sync::Notify;
@@ -86,7 +87,7 @@ impl DaemonCertificate {
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.loaded.lock()
     }
 
     /// Returns the acceptor for the daemon's ports.

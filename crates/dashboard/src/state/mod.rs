@@ -12,12 +12,12 @@ mod smooth;
 mod snapshot;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_api::rates;
 use squall_daemon::{Clock as _, Machine};
-use squall_types::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -104,32 +104,32 @@ impl Sampler {
 
     /// Makes the next few samples read a topology's details, even if it seems unchanged.
     pub fn watch(&self, topology: &str) {
-        lock(&self.demand).watched.insert(topology.to_owned(), Instant::now());
+        self.demand.lock().watched.insert(topology.to_owned(), Instant::now());
     }
 
     /// Marks all samples so far as out of date, and starts another.
     pub fn invalidate(&self) {
-        lock(&self.demand).changed = Some(Instant::now());
+        self.demand.lock().changed = Some(Instant::now());
         self.wake.notify_one();
     }
 
     /// Returns the history of a topology or one of its components.
     pub fn history(&self, topology: &str, component: Option<&str>) -> History {
-        lock(&self.recorder).history(topology, component)
+        self.recorder.lock().history(topology, component)
     }
 
     /// Returns the history of a worker.
     pub fn worker_history(&self, worker: &str) -> WorkerHistory {
-        lock(&self.recorder).worker_history(worker)
+        self.recorder.lock().worker_history(worker)
     }
 
     /// Returns a topology's recent checkpoints.
     pub fn checkpoints(&self, topology: &str) -> CheckpointHistory {
-        lock(&self.checkpoints).history(topology)
+        self.checkpoints.lock().history(topology)
     }
 
     fn note(&self, viewer: &Credentials) -> Option<Instant> {
-        let mut demand = lock(&self.demand);
+        let mut demand = self.demand.lock();
         demand.viewer = Some((Instant::now(), viewer.clone()));
         demand.changed
     }
@@ -148,7 +148,7 @@ impl Sampler {
         loop {
             let started = Instant::now();
             let viewer = {
-                let mut demand = lock(&self.demand);
+                let mut demand = self.demand.lock();
                 demand.viewer.take_if(|(asked, _)| asked.elapsed() > LINGER);
                 details.watched = demand.watched.keys().cloned().collect();
                 demand.watched.retain(|_, asked| asked.elapsed() <= LINGER);
@@ -167,7 +167,7 @@ impl Sampler {
             self.track(&mut trackers, sample.as_ref().ok(), at_ms, is_step);
             if viewer.is_some() {
                 let Trackers { live, smoother, errors, .. } = &trackers;
-                let build = |sample| Snapshot::new(&sample, (live, smoother), errors, &lock(&self.recorder), at_ms);
+                let build = |sample| Snapshot::new(&sample, (live, smoother), errors, &self.recorder.lock(), at_ms);
                 let result = sample.map(build).map(Arc::new);
                 self.latest.send_replace(Some(Published { started, completed: Instant::now(), result }));
             }
@@ -187,14 +187,14 @@ impl Sampler {
             let exists = |name: &str| sample.summaries.iter().any(|it| it.name == name);
             trackers.errors.observe(&sample.slots, at_ms, exists);
             trackers.smoother.observe(&current);
-            lock(&self.checkpoints).observe(&sample.slots, at_ms, exists);
-            lock(&self.recorder).retain(exists);
+            self.checkpoints.lock().observe(&sample.slots, at_ms, exists);
+            self.recorder.lock().retain(exists);
         }
         trackers.live.take(current);
         if is_step {
             trackers.stepped.take(sample.map(|it| it.slots.clone()).unwrap_or_default());
             let topologies = rates::topologies(&trackers.stepped);
-            lock(&self.recorder).record(at_ms, &topologies, sample.unwrap_or(&Sample::default()));
+            self.recorder.lock().record(at_ms, &topologies, sample.unwrap_or(&Sample::default()));
         }
     }
 }

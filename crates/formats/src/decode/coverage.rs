@@ -3,7 +3,9 @@
 //! JSON writers often omit empty values, so a field that is absent from most records causes no warning here.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::presence::Presence;
 
@@ -87,7 +89,7 @@ impl Coverage {
 
     /// Adds the tally of the chunk with this sequence number.
     pub(super) fn add(&self, chunk: u64, tally: Tally, presence: &Presence) {
-        let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.state.lock();
         state.fields.resize(presence.width(), Default::default());
         state.waiting.insert(chunk, tally);
         let is_full = state.waiting.len() > MAX_WAITING;
@@ -106,7 +108,7 @@ impl Coverage {
 
     /// Records that the file has no more records for now, after this number of chunks.
     pub fn end(&self, chunks: u64, presence: &Presence) {
-        let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.state.lock();
         if state.end.replace(chunks) != Some(chunks) {
             self.report(state, presence);
         }

@@ -4,10 +4,10 @@
 //! one that is nearer to the previous row. Its other times take the one that is nearer to its first.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use jiff::tz::{Offset, TimeZone};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall::{Timestamp, Value};
 
@@ -102,7 +102,7 @@ impl LocalTimes {
 
     /// Replaces the order of a split of messages with the result of `advance`, and returns the previous one.
     pub fn advance(&self, split: u64, advance: impl FnOnce(Option<Recent>) -> Option<Recent>) -> Option<Recent> {
-        let mut splits = self.splits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut splits = self.splits.lock();
         let recent = splits.entry(split).or_insert_with(|| Some(Recent::now()));
         std::mem::replace(recent, advance(*recent))
     }

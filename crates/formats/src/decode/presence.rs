@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::mem;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use squall_types::{lock, nearest};
+use parking_lot::Mutex;
+use squall_types::nearest;
 
 use crate::error::quote;
 
@@ -91,7 +91,7 @@ impl Presence {
             }
         }
         if !complete && self.sampled.load(Relaxed) < SAMPLED_RECORDS {
-            let mut known = lock(&self.names);
+            let mut known = self.names.lock();
             let room = MAX_NAMES.saturating_sub(known.len());
             known.extend(names().into_iter().filter(|name| name.len() <= 256).take(room));
             self.sampled.fetch_add(1, Relaxed);
@@ -132,7 +132,7 @@ impl Presence {
     /// Records that most records of a JSON input have the field.
     pub fn mark_usual(&self, field: usize) {
         if !self.fields[field].is_usual.swap(true, Relaxed) {
-            let deferred = mem::take(&mut *lock(&self.fields[field].deferred));
+            let deferred = mem::take(&mut *self.fields[field].deferred.lock());
             deferred.iter().for_each(|input| self.absent(field, input));
         }
     }
@@ -141,7 +141,7 @@ impl Presence {
     pub fn absent(&self, field: usize, input: &str) {
         let Watched { name, is_exempt: false, is_usual, deferred, affected, .. } = &self.fields[field] else { return };
         // Holding the lock ensures that `mark_usual` either finds this input or has already set the flag.
-        let mut deferred = lock(deferred);
+        let mut deferred = deferred.lock();
         if is_usual.load(Relaxed) {
             self.warn(affected, input, || {
                 format!("no record so far in {input} has the field `{name}`, so it is null there; {RENAMED}")
@@ -161,7 +161,7 @@ impl Presence {
 
     /// Adds a warning, unless the input was reported for this cause or many others were.
     fn warn(&self, affected: &Mutex<Affected>, input: &str, message: impl FnOnce() -> String) {
-        let mut affected = lock(affected);
+        let mut affected = affected.lock();
         if affected.first.iter().any(|reported| reported == input) {
             return;
         }
@@ -170,16 +170,16 @@ impl Presence {
             affected.first.push(input.to_owned());
         }
         if affected.count < MAX_INPUTS {
-            lock(&self.pending).push(message());
+            self.pending.lock().push(message());
         } else if affected.count.is_power_of_two() {
             let count = affected.count;
-            lock(&self.pending).push(format!("{} ({count} inputs so far; not every one is reported)", message()));
+            self.pending.lock().push(format!("{} ({count} inputs so far; not every one is reported)", message()));
         }
     }
 
     /// Removes and returns the warnings about single inputs.
     pub fn input_warnings(&self) -> Vec<String> {
-        mem::take(&mut *lock(&self.pending))
+        mem::take(&mut *self.pending.lock())
     }
 
     /// Returns a warning for each field that no JSON record has had, unless it was returned before.
@@ -187,7 +187,7 @@ impl Presence {
         if self.sampled.load(Relaxed) == 0 {
             return Vec::new();
         }
-        let known = lock(&self.names);
+        let known = self.names.lock();
         let known: Vec<&str> = known.iter().map(String::as_str).collect();
         let warning = |field: &Watched| {
             format!("no record so far has the field `{}`, so it is null; {}", field.name, field.suggest(&known))

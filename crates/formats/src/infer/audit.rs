@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use squall::DataType;
-use squall_types::lock;
 
 use super::class::{Class, Context, MAX_DECIMAL_PLACES};
 use super::column::VERSION_WORDS;
@@ -98,7 +98,7 @@ impl Audit {
 
     /// Ends the audit with a survey of the whole input. After this, [`has_failed`](Self::has_failed) does not change.
     pub fn conclude(&self, whole: Survey) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.survey = whole;
         state.is_concluded = true;
         self.judge(&state);
@@ -112,14 +112,14 @@ impl Audit {
 
     /// Returns the result for the records so far, or `None` if they cannot be read with one set of options.
     pub fn latest(&self) -> Option<Sample> {
-        lock(&self.state).survey.declare().ok()
+        self.state.lock().survey.declare().ok()
     }
 
     /// Returns the guesses that the records after the sample have added about the fields that matter.
     pub fn new_notes(&self) -> Vec<String> {
         let Some(latest) = self.latest() else { return Vec::new() };
 
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let matters = |heading: &str, _: Option<&str>| {
             latest
                 .options
@@ -202,7 +202,7 @@ impl Audit {
 
 impl Inspector for Audit {
     fn report(&self, chunk: &Chunk, unusual: &Unusual) {
-        if self.has_failed() || lock(&self.state).is_concluded {
+        if self.has_failed() || self.state.lock().is_concluded {
             return;
         }
 
@@ -210,7 +210,7 @@ impl Inspector for Audit {
         let findings = self.classify(chunk, unusual).unwrap_or_else(whole);
 
         // The lock is held until the verdict, so that a second chunk with the same findings also sees it.
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.is_concluded && state.survey.findings.merge(findings) {
             self.judge(&state);
         }

@@ -1,7 +1,8 @@
 //! Read buffers, which are reused across chunks and threads.
 
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The usual size of a chunk. It fits a core's cache, and is decoded in well under a millisecond.
 const BLOCK: usize = 256 << 10;
@@ -11,7 +12,7 @@ const MAX_SPARE: usize = 32;
 static SPARE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
 fn spare() -> MutexGuard<'static, Vec<Vec<u8>>> {
-    SPARE.lock().unwrap_or_else(PoisonError::into_inner)
+    SPARE.lock()
 }
 
 /// Bytes with initialized room after them.

@@ -1,11 +1,11 @@
 //! Finds the schema of each message of a source.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, RwLock};
 use squall::Column;
-use squall_types::lock;
 
 use super::client::Registry;
 use super::codec::{Codec, Definition};
@@ -130,7 +130,7 @@ fn unusable(id: SchemaId, cause: &str) -> String {
 
 impl Cache {
     fn get(&self, id: SchemaId) -> Option<Schema> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).schemas.get(&id).cloned()
+        self.known.read().schemas.get(&id).cloned()
     }
 
     /// Returns a schema from the cache or the registry, or `None` if the registry lacks it.
@@ -138,12 +138,12 @@ impl Cache {
         if let Some(schema) = self.get(id) {
             return Ok(Some(schema));
         }
-        if !holds && lock(&self.unknown).get(&id).is_some_and(|since| since.elapsed() < UNKNOWN_FOR) {
+        if !holds && self.unknown.lock().get(&id).is_some_and(|since| since.elapsed() < UNKNOWN_FOR) {
             return Ok(None);
         }
 
         let Some(fetched) = self.registry.fetch(id)? else {
-            let mut unknown = lock(&self.unknown);
+            let mut unknown = self.unknown.lock();
             if unknown.len() >= MAX_UNKNOWN_IDS {
                 unknown.clear();
             }
@@ -152,7 +152,7 @@ impl Cache {
         };
         let schema = self.parse(&fetched);
 
-        let known = &mut *self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let known = &mut *self.known.write();
         if known.bytes + fetched.bytes() > MAX_CACHED_BYTES {
             let limit = MAX_CACHED_BYTES >> 20;
             let message = format!("the source has read more than {limit} MiB of schemas; restart the topology");

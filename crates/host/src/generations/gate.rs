@@ -1,7 +1,8 @@
 //! Admits coordinators, and passes data connections to the generation that currently runs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_engine::fencing::Identity;
 use squall_runtime::transport::{Acceptor, Channel, Hello, Inbound, Session, Welcome};
 use squall_types::cluster::{AssignmentVersion, Placement, Refusal, SlotId};
@@ -44,7 +45,7 @@ impl Gate {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records the placement of the slot's desired state.

@@ -1,11 +1,12 @@
 //! Reassembles gRPC messages from HTTP/2 chunks. A message in a single chunk is not copied.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::body::{Body as _, Incoming};
+use parking_lot::Mutex;
 use prost::Message as _;
 use squall_proto::internal::Frame;
 use tonic::Status;
@@ -26,7 +27,7 @@ impl RawBody {
 
     /// Takes the body. Later calls return `None`.
     pub(super) fn take(&self) -> Option<Incoming> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Certificate pinning. Slots trust the fingerprints that the leader distributes; no authority signs for a slot.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
@@ -33,12 +34,12 @@ pub struct Known(Arc<RwLock<BTreeMap<SlotId, Fingerprint>>>);
 impl Known {
     /// Replaces all fingerprints.
     pub fn are(&self, slots: BTreeMap<SlotId, Fingerprint>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = slots;
+        *self.0.write() = slots;
     }
 
     fn find(&self, certificate: &CertificateDer<'_>, mut is: impl FnMut(&SlotId) -> bool) -> bool {
         let shown = fingerprint(certificate);
-        let slots = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.0.read();
         slots.iter().any(|(slot, known)| *known == shown && is(slot))
     }
 }

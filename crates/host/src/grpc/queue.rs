@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::{Body, Frame};
+use parking_lot::Mutex;
 use squall_runtime::transport::Lost;
 
 /// The queued bytes at which the sender waits.
@@ -30,11 +31,6 @@ struct State {
 
 type Shared = Arc<Mutex<State>>;
 
-fn lock(shared: &Shared) -> MutexGuard<'_, State> {
-    // No code under the lock can panic; it only moves buffers.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Creates an empty queue, and returns both ends.
 pub(super) fn queue() -> (Sending, QueueBody) {
     let shared = Shared::default();
@@ -48,7 +44,7 @@ impl Sending {
     /// Queues a message once there is space. An oversized message is queued alone.
     pub(super) async fn send(&mut self, message: BytesMut) -> Result<(), Lost> {
         poll_fn(|cx| self.poll_room(cx, message.len())).await?;
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.bytes += message.len();
         match state.pieces.back_mut() {
             Some(last) if last.len() + message.len() <= PIECE => last.extend_from_slice(&message),
@@ -63,7 +59,7 @@ impl Sending {
     }
 
     fn poll_room(&self, cx: &mut Context<'_>, bytes: usize) -> Poll<Result<(), Lost>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.broken {
             return Poll::Ready(Err(Lost));
         }
@@ -77,13 +73,13 @@ impl Sending {
     /// Returns the queued bytes.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
-        lock(&self.0).bytes
+        self.0.lock().bytes
     }
 }
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.ended = true;
         let taker = state.taker.take();
         drop(state);
@@ -101,7 +97,7 @@ impl Body for QueueBody {
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(piece) = state.pieces.pop_front() {
             state.bytes -= piece.len();
             let sender = state.sender.take();
@@ -121,7 +117,7 @@ impl Body for QueueBody {
 
 impl Drop for QueueBody {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.broken = true;
         state.pieces.clear();
         state.bytes = 0;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// The deadline of a lookup. It leaves time for glibc to ask a second name server, which it does after 5 s.
 const DEADLINE: Duration = Duration::from_secs(8);
@@ -26,7 +27,7 @@ pub(super) async fn resolve(
     let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
     let start = tokio::time::Instant::now();
     let result = tokio::time::timeout(DEADLINE, lookup).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = KNOWN.lock();
     match (result, known.get(host)) {
         (Ok(addresses), _) => {
             if start.elapsed() >= SLOW {

@@ -1,10 +1,11 @@
 //! The gRPC service that a slot offers its peers.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
 use squall_proto::internal::generations_server::{Generations, GenerationsServer};
 use squall_proto::internal::peers_server::{Peers, PeersServer};
@@ -50,7 +51,7 @@ impl Caller {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No code under the lock can panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns `true` if a slot's hello was accepted.

@@ -4,9 +4,9 @@
 //! appear in the request metrics.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_control::Line;
 use squall_types::cluster::{RequestId, UnixMillis, UserName};
 
@@ -64,7 +64,7 @@ impl Denials {
 
     fn lock(&self) -> MutexGuard<'_, Buffer> {
         // A panic while the lock is held loses at most one denial.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Collects the health issues of the masters' certificates.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall_proto::v1;
 use squall_types::cluster::RaftId;
 
@@ -27,7 +27,7 @@ impl CertificateHealth {
     /// Records the issues from a member's latest response.
     pub(crate) fn record(&self, member: RaftId, mut issues: Vec<v1::Concern>) {
         issues.truncate(MAX_ISSUES);
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(member, issues);
+        self.reported.lock().insert(member, issues);
     }
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn own(core: &Core) -> Vec<v1::Concern> {
 /// Returns the issues of all current members' certificates.
 pub(crate) fn all(core: &Core) -> Vec<v1::Concern> {
     let members = core.log.status().borrow().members.clone();
-    let mut reported = core.certificates.reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = core.certificates.reported.lock();
     reported.retain(|id, _| members.get(*id).is_some());
     own(core).into_iter().chain(reported.values().flatten().cloned()).collect()
 }

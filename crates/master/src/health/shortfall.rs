@@ -1,8 +1,8 @@
 //! Tracks the masters that cannot keep or delete their copies of checkpoint files.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_proto::v1;
 use squall_types::cluster::{MasterName, RaftId};
 use squall_types::{Code, codes};
@@ -69,6 +69,6 @@ impl Shortfalls {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RaftId, Shortfall>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,9 +4,9 @@
 //! the cluster time has run ahead anyway, the leader rewinds it once a second clock confirms the correct time.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_control::{Audit, Command, Supported};
 use squall_proto::v1;
 use squall_types::cluster::{MasterName, UnixMillis, WorkerName};
@@ -38,13 +38,13 @@ impl<N: Ord + Clone> Readings<N> {
     pub(crate) fn record(&self, name: &N, now_ms: u64) {
         if now_ms > 0 {
             let reading = (UnixMillis::new(now_ms), Instant::now());
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), reading);
+            self.0.lock().insert(name.clone(), reading);
         }
     }
 
     /// Returns the current time of each clock that `select` accepts.
     fn current(&self, select: impl Fn(UnixMillis) -> bool) -> Vec<(N, UnixMillis)> {
-        let (now, mut readings) = (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (now, mut readings) = (Instant::now(), self.0.lock());
         readings.retain(|_, (_, at)| now.duration_since(*at) < MAX_AGE);
         let times = readings.iter().map(|(name, (time, at))| (name, time.plus(now.duration_since(*at))));
         times.filter(|(_, time)| select(*time)).map(|(name, time)| (name.clone(), time)).collect()

@@ -61,7 +61,7 @@ impl Leadership {
         let (records, recorded) = mpsc::channel(shell::QUEUE);
         let (shell, handle) = Shell::new(core.clone(), self.settings, records, ended);
         // Other leaders have confirmed uploads since this master's last term.
-        *squall_types::lock(&core.bucket_files) = Default::default();
+        *core.bucket_files.lock() = Default::default();
 
         let mut tasks = JoinSet::new();
         tasks.spawn(shell.run());

@@ -292,7 +292,7 @@ impl Shell {
         let now = Instant::now();
         let PlannerStatus { violations, stuck, blocked, .. } = self.planner.borrow().clone();
         let workers = with_context(&self.core, self.began, |cx| self.leader.workers(cx));
-        let bucket = squall_types::lock(&self.core.bucket_files).issue(now);
+        let bucket = self.core.bucket_files.lock().issue(now);
         View {
             workers,
             reported: self.leader.reports().clone(),

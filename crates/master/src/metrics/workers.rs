@@ -4,14 +4,14 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use squall_control::State;
 use squall_proto::v1;
-use squall_types::lock;
 
 use crate::soft_state::{DaemonReport, View};
 
@@ -160,13 +160,13 @@ impl Exported {
                 });
             }
         }
-        *lock(&self.0) = workers;
+        *self.0.lock() = workers;
     }
 }
 
 impl Collector for Exported {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        let workers = lock(&self.0);
+        let workers = self.0.lock();
         for family in &FAMILIES {
             let mut samples = Vec::new();
             for worker in workers.iter() {

@@ -15,7 +15,7 @@ use squall_dashboard::Gateway as _;
 use squall_proto::internal::result_feed_server::ResultFeedServer;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
-use squall_types::{codes, lock};
+use squall_types::codes;
 use tokio::net::{TcpStream, UnixListener};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnixListenerStream;
@@ -114,7 +114,7 @@ impl Launcher {
             let next_step = "it starts again by itself; if this repeats, read the master's log";
             let issue = amber(format!("master {}", core.local.name), codes::RESULT_SERVER_FAILED, cause, next_step);
 
-            let previous = lock(&core.results.failure).replace(issue.clone());
+            let previous = core.results.failure.lock().replace(issue.clone());
             if previous.as_ref() != Some(&issue) {
                 tracing::warn!(code = %issue.code, "{}; next: {next_step}", issue.cause);
             }
@@ -149,7 +149,7 @@ impl Launcher {
             while squall_daemon::private_memory(pid).is_none_or(|bytes| bytes <= self.settings.memory) {
                 sleep(CHECK_EVERY).await;
                 if started.elapsed() >= RECOVERED_AFTER {
-                    *lock(&core.results.failure) = None;
+                    *core.results.failure.lock() = None;
                 }
             }
         };

@@ -1,12 +1,11 @@
 //! What the rest of a master knows about its result server.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use squall_control::Deployed;
 use squall_proto::v1;
 use squall_types::cluster::RaftId;
-use squall_types::lock;
 use squall_types::result::RESULT;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -41,23 +40,23 @@ pub(crate) struct ResultServer {
 impl ResultServer {
     pub fn set_issues(&self, mut issues: Vec<v1::Concern>) {
         issues.truncate(MAX_ISSUES);
-        *lock(&self.issues) = issues;
+        *self.issues.lock() = issues;
     }
 
     pub fn own_issues(&self) -> Vec<v1::Concern> {
-        let failure = lock(&self.failure).clone();
-        failure.into_iter().chain(lock(&self.issues).iter().cloned()).collect()
+        let failure = self.failure.lock().clone();
+        failure.into_iter().chain(self.issues.lock().iter().cloned()).collect()
     }
 
     /// Records the issues from a member's latest response.
     pub fn record(&self, member: RaftId, mut issues: Vec<v1::Concern>) {
         issues.truncate(MAX_ISSUES);
-        lock(&self.of_members).insert(member, issues);
+        self.of_members.lock().insert(member, issues);
     }
 
     /// Returns the issues of all current members.
     pub fn all_issues(&self, is_member: impl Fn(RaftId) -> bool) -> Vec<v1::Concern> {
-        let mut reported = lock(&self.of_members);
+        let mut reported = self.of_members.lock();
         reported.retain(|id, _| is_member(*id));
         self.own_issues().into_iter().chain(reported.values().flatten().cloned()).collect()
     }

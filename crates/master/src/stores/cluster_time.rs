@@ -3,8 +3,7 @@
 //! It advances from the replicated state's time by a monotonic clock. A leader with a wrong wall clock therefore
 //! neither acts early nor moves the state's time. The clock stops while all masters are down.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use squall_types::cluster::UnixMillis;
 use tokio::time::Instant;
 
@@ -16,7 +15,7 @@ impl ClusterTime {
     /// Returns the cluster time, given the replicated state's time.
     pub(crate) fn read(&self, state: UnixMillis, now: Instant) -> UnixMillis {
         // After a panic the lock holds an earlier reading, which is still valid.
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let passed = known.map(|(time, at)| time.plus(now.saturating_duration_since(at)));
         match passed {
             Some(passed) if passed >= state => passed,
@@ -29,7 +28,7 @@ impl ClusterTime {
 
     /// Restarts from the state's time, after that was rewound.
     pub(crate) fn reset(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 }
 

@@ -1,8 +1,9 @@
 //! Adapts the replicated cluster state to Raft's state machine interface.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use squall_control::{Author, Envelope, Line, Outcome, RaftMember, State, Supported};
 use squall_raft::{Fatal, MemberRole, Members, StateMachine};
 use squall_types::cluster::{ClusterId, RaftId, Revision, UnixMillis};
@@ -45,7 +46,7 @@ impl Machine {
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (revision, now, done) = {
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.write();
             let before = state.now();
             let done = change(&mut state);
             // Check for a rewind explicitly, because its target may be later than the state's time, yet earlier than
@@ -76,7 +77,7 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         #[cfg(feature = "simulation")]
         if let Some(bytes) = self.injected_bugs.as_ref().and_then(|injected_bugs| injected_bugs.snapshot(&state)) {
             return bytes;

@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 use std::ops::Deref;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use squall_control::State;
 use squall_types::cluster::{Revision, UnixMillis};
 use tokio::sync::watch;
@@ -29,7 +30,7 @@ impl Shared {
     /// Locks the state for reading. Never hold the guard across an await or a second read: a writer that arrives
     /// between two reads would deadlock. With debug assertions, a nested read always panics.
     pub(crate) fn read(&self) -> StateGuard<'_> {
-        StateGuard { _nesting: NestingCheck::new(), state: self.state.read().unwrap_or_else(PoisonError::into_inner) }
+        StateGuard { _nesting: NestingCheck::new(), state: self.state.read() }
     }
 
     /// Returns the cluster time. This reads the state, so do not call it while holding a read guard.

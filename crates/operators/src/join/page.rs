@@ -90,9 +90,7 @@ impl Page {
         self.0.extend_from_slice(&[0, 0, 0, 0, u8::from(matched), 1, 0]);
         let written = row.iter().try_for_each(|value| postcard::to_extend(value, &mut self.0));
         let length = written
-            .and_then(|()| {
-                u32::try_from(self.0.len() - start - HEADER).map_err(serde::ser::Error::custom)
-            })
+            .and_then(|()| u32::try_from(self.0.len() - start - HEADER).map_err(serde::ser::Error::custom))
             .inspect_err(|_| self.0.truncate(start))?;
         self.0[start + 8..][..4].copy_from_slice(&length.to_le_bytes());
         Ok(())

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall::DataType;
 use squall_formats::{FieldType, ReadError, Sample, Survey};
-use squall_types::lock;
 
 struct Difference {
     note: String,
@@ -20,11 +20,11 @@ pub(super) struct Drift(Arc<Mutex<BTreeMap<String, Difference>>>);
 
 impl Drift {
     pub fn notes(&self) -> Vec<String> {
-        lock(&self.0).values().map(|difference| difference.note.clone()).collect()
+        self.0.lock().values().map(|difference| difference.note.clone()).collect()
     }
 
     pub fn has_misread_field(&self) -> bool {
-        lock(&self.0).values().any(|difference| difference.is_misread)
+        self.0.lock().values().any(|difference| difference.is_misread)
     }
 }
 
@@ -44,7 +44,7 @@ impl Watcher {
     pub fn run(mut self, input: impl Read + Send + 'static) {
         self.survey.ignore(&self.unused);
         let watched = self.survey.watch(input, |sample| {
-            let mut differences = lock(&self.drift.0);
+            let mut differences = self.drift.0.lock();
             for (name, field) in sample.options.fields.iter() {
                 let heading = sample.heading(name);
                 let declared = self.declared.get(heading).copied();
@@ -57,12 +57,12 @@ impl Watcher {
                     None => differences.remove(heading),
                 };
             }
-            *lock(&self.latest) = Some(sample);
+            *self.latest.lock() = Some(sample);
         });
 
         // The source reports other errors itself.
         if let Err(ReadError::Content { position, reason }) = watched {
-            lock(&self.drift.0).insert(position, Difference { note: reason, is_misread: true });
+            self.drift.0.lock().insert(position, Difference { note: reason, is_misread: true });
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::{Column, DataType};
 use squall_connectors::{TopicUrl, file};
 use squall_formats::{

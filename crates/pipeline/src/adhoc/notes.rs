@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use squall_formats::{Field, Sample};
-use squall_types::lock;
 
 use super::input::Input;
 use super::nested::has_member;
@@ -27,7 +26,7 @@ impl Input {
     pub fn late_notes(&self, statement: &Statement) -> Vec<String> {
         let latest = match &self.audit {
             Some(audit) => audit.latest(),
-            None => lock(&self.watched).clone(),
+            None => self.watched.lock().clone(),
         };
         let Some((sample, latest)) = self.sample.as_ref().zip(latest) else { return Vec::new() };
 

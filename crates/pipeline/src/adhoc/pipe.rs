@@ -2,11 +2,11 @@
 
 use std::io::{self, Cursor, ErrorKind, PipeReader, PipeWriter, Read, Write as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use squall_types::lock;
+use parking_lot::Mutex;
 
 use super::drift::Watcher;
 
@@ -125,7 +125,7 @@ struct Tee {
 
 impl Read for Tee {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = lock(&self.input).read(buffer);
+        let read = self.input.lock().read(buffer);
         let count = read.inspect_err(|error| _ = self.failure.set(format!("cannot read the input: {error}")))?;
         (&*self.writer).write_all(&buffer[..count]).map(|()| count)
     }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use squall::{Code, Column};
 use squall_connectors::TopicUrl;
 use squall_formats::{EncodeOptions, Format};
-use squall_types::lock;
 
 use super::base::{Base, side_read};
 use super::input::Input;
@@ -164,7 +164,7 @@ impl Session {
     /// # Errors
     /// Fails, and changes nothing, if the statement or its query is invalid.
     pub fn define(&self, sql: &str, is_stopped: &dyn Fn() -> bool) -> Result<(), InvalidFile> {
-        let mut views = lock(&self.views).clone();
+        let mut views = self.views.lock().clone();
         let is_taken = |name: &str| name == "stdin" || self.find(name).is_some();
         let created = views.apply(sql, is_taken).map_err(|mistake| mistaken(sql, &mistake))?;
 
@@ -172,7 +172,7 @@ impl Session {
             let trial = Self { views: Arc::new(Mutex::new(views.clone())), stdin: Stdin::Unavailable, ..self.clone() };
             trial.prepare_until(&format!("SELECT * FROM {}", identifier(&name)), is_stopped)?;
         }
-        *lock(&self.views) = views;
+        *self.views.lock() = views;
         Ok(())
     }
 
@@ -191,7 +191,7 @@ impl Session {
         let files = list_folder("", "").into_iter().filter(is_data).map(|path| NamedInput::file(&path, Vec::new()));
         let view =
             |name: &String| NamedInput { name: name.clone(), sql: identifier(name), kind: "view", columns: Vec::new() };
-        let views = Vec::from_iter(lock(&self.views).names().map(view));
+        let views = Vec::from_iter(self.views.lock().names().map(view));
         names.filter_map(|name| self.declared(name)).chain(views).chain(files).collect()
     }
 
@@ -266,7 +266,7 @@ impl Session {
         inference: Inference,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<AdHocQuery, InvalidFile> {
-        let expanded = lock(&self.views).expand(sql, MAX_QUERY_BYTES);
+        let expanded = self.views.lock().expand(sql, MAX_QUERY_BYTES);
         let Some(sql) = expanded.as_deref() else {
             let message = format!("the query is longer than {} KiB", MAX_QUERY_BYTES >> 10);
             return Err(invalid("", codes::INVALID_SQL, None, message, "split it into the bolts of a pipeline file"));

@@ -125,7 +125,9 @@ fn can_merge(batch: &Batch, next: &Batch) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::store::{Entry, HardState};
@@ -136,7 +138,7 @@ mod tests {
 
     impl Disk for Syncs {
         fn write(&mut self, batch: &Batch) -> Result<(), StorageError> {
-            self.0.lock().unwrap().push(batch.clone());
+            self.0.lock().push(batch.clone());
             Ok(())
         }
     }
@@ -158,7 +160,7 @@ mod tests {
         assert!(write_merged(&mut disk, first, || waiting.next(), &answers));
         drop(answers);
         let acknowledged = std::iter::from_fn(|| acknowledged.blocking_recv()).map(Result::unwrap).collect();
-        let syncs = disk.0.lock().unwrap();
+        let syncs = disk.0.lock();
         assert_eq!(
             syncs.last().unwrap().hard.map(|hard| hard.commit),
             syncs.last().unwrap().entries.last().map(|it| it.index)

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut as _;
+use parking_lot::Mutex;
 use squall_daemon::certs;
-use squall_types::lock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -44,7 +44,7 @@ struct Registration<'a>(&'a Door, u64);
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        lock(&self.0.sessions).remove(&self.1);
+        self.0.sessions.lock().remove(&self.1);
     }
 }
 
@@ -104,7 +104,7 @@ impl Door {
     {
         if code == CANCEL {
             let key = body.array().map(u64::from_be_bytes);
-            if let Some(cancelled) = key.ok().and_then(|key| lock(&self.sessions).get(&key).cloned()) {
+            if let Some(cancelled) = key.ok().and_then(|key| self.sessions.lock().get(&key).cloned()) {
                 cancelled.notify_waiters();
             }
             return Ok(());
@@ -136,7 +136,7 @@ impl Door {
         // Clients show the first half as a process ID, which is positive.
         let key = getrandom::u64().map_err(Error::failed)? >> 1;
 
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         if sessions.len() >= MAX_CONNECTIONS {
             let cause = format!("the server has {MAX_CONNECTIONS} connections");
             return Err(Error::new(Kind::Busy, cause, "use a smaller pool, another master, or `squall serve`"));

@@ -1,13 +1,14 @@
 //! Runs the coordinator of a generation: performs the engine's decisions on the channels and the store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use squall_component::checkpoint::format::{CheckpointId, Manifest, ResultEntry, TaskEntry};
 use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
 use squall_component::checkpoint::{
@@ -112,7 +113,7 @@ impl CoordinatorHandle {
     }
 
     fn status(&self) -> MutexGuard<'_, (CheckpointStats, Option<InProgress>)> {
-        self.0.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.status.lock()
     }
 
     /// Records or withdraws the reason why a participant delays the checkpoint in progress.

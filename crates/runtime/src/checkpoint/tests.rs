@@ -1,10 +1,11 @@
 //! Tests of idle topologies, in simulated time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_component::api::{Bolt, BoltContext, BoltContextExt as _, Collector, Declarer, Next, Result, SpoutContext};
 use squall_component::output::OnError;
 use squall_component::program::{Code, Program};
@@ -16,7 +17,7 @@ use squall_component::store::{Bytes, Cell, MemoryStore, Store, StoreError, Store
 use squall_engine::state::{TimeDomain, Timer, TimerHandle};
 use squall_state::ValueState;
 use squall_types::topology::{Checkpoints, Component, Execution, Fields, Grouping, Input, Kind, Topology};
-use squall_types::{StreamId, Timestamp, Tuple, Value, codes, lock};
+use squall_types::{StreamId, Timestamp, Tuple, Value, codes};
 use tokio::time::{sleep, timeout};
 
 use super::LocalRun;
@@ -45,7 +46,7 @@ struct Connector {
 
 impl Connector {
     fn send(&self, batch: RecordBatch) {
-        lock(&self.external).input.push_back(batch);
+        self.external.lock().input.push_back(batch);
     }
 }
 
@@ -70,7 +71,7 @@ impl Source for Connector {
     }
 
     fn poll(&mut self, out: &mut SourceCollector<'_, u64>) -> Result<Next> {
-        let mut external = lock(&self.external);
+        let mut external = self.external.lock();
         while let Some(batch) = external.input.pop_front() {
             external.read += 1;
             out.batch(self.split.unwrap(), external.read, batch);
@@ -80,7 +81,7 @@ impl Source for Connector {
     }
 
     fn commit(&mut self, _: SplitHandle, upto: &u64) {
-        lock(&self.external).confirmed = *upto;
+        self.external.lock().confirmed = *upto;
     }
 }
 
@@ -92,12 +93,12 @@ impl Sink for Connector {
     }
 
     fn commit_due_in(&self) -> Option<Duration> {
-        lock(&self.external).commit_due_in
+        self.external.lock().commit_due_in
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
         sleep(SECOND * 2).await;
-        if lock(&self.external).has_no_table { Err(SinkError::fatal("no such table")) } else { Ok(()) }
+        if self.external.lock().has_no_table { Err(SinkError::fatal("no such table")) } else { Ok(()) }
     }
 
     async fn write(&mut self, rows: Rows<'_>, _: &mut Rejects) -> Result<(), SinkError> {
@@ -110,7 +111,7 @@ impl Sink for Connector {
     }
 
     async fn commit(&mut self, _: Option<CommitId>, rows: &usize, _: &mut Rejects) -> Result<(), SinkError> {
-        lock(&self.external).written += rows;
+        self.external.lock().written += rows;
         Ok(())
     }
 }
@@ -199,12 +200,12 @@ async fn a_row_and_a_window_that_idleness_closes_are_committed_without_delay() {
     batch.push([Value::Timestamp(Timestamp::from_millis(0))]);
     connector.send(batch);
     assert_eq!(advance(&mut run, 1).await, 1);
-    assert_eq!((lock(&connector.external).written, run.coordinator.stats().idle), (1, false));
+    assert_eq!((connector.external.lock().written, run.coordinator.stats().idle), (1, false));
 
     advance(&mut run, 4).await;
     assert_eq!(advance(&mut run, 50).await, 0, "the watermark alone is no change");
     advance(&mut run, 8).await;
-    assert_eq!(lock(&connector.external).written, 2);
+    assert_eq!(connector.external.lock().written, 2);
 
     advance(&mut run, 5).await;
     assert_eq!(advance(&mut run, 600).await, 3);
@@ -221,20 +222,20 @@ async fn only_the_position_of_a_heartbeat_waits_for_the_idle_interval() {
 
     connector.send(RecordBatch::new(1).heartbeat());
     assert_eq!(advance(&mut run, 100).await, 0);
-    assert_eq!((advance(&mut run, 100).await, lock(&connector.external).confirmed), (1, 1));
+    assert_eq!((advance(&mut run, 100).await, connector.external.lock().confirmed), (1, 1));
     connector.send(RecordBatch::new(1));
-    assert_eq!((advance(&mut run, 1).await, lock(&connector.external).confirmed), (1, 2));
+    assert_eq!((advance(&mut run, 1).await, connector.external.lock().confirmed), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sink_gets_its_commit_when_that_is_due() {
     let connector = Connector::default();
-    lock(&connector.external).commit_due_in = Some(SECOND * 20);
+    connector.external.lock().commit_due_in = Some(SECOND * 20);
     let mut run = start(&connector, |_| {}).await;
     assert_eq!(advance(&mut run, 20).await, 2);
     assert_eq!(advance(&mut run, 5).await, 2);
 
-    lock(&connector.external).commit_due_in = Some(Duration::ZERO);
+    connector.external.lock().commit_due_in = Some(Duration::ZERO);
     advance(&mut run, 20).await;
     assert!(advance(&mut run, 10).await >= 9);
 }
@@ -273,7 +274,7 @@ async fn connectors_are_opening_until_their_first_attempt_ends() {
     let opening = |slot: &Slot| Vec::from_iter(slot.monitor().statuses().iter().map(|it| it.is_opening));
     for has_no_table in [false, true] {
         let connector = Connector::default();
-        lock(&connector.external).has_no_table = has_no_table;
+        connector.external.lock().has_no_table = has_no_table;
         let mut run = start(&connector, |_| {}).await;
         assert_eq!(opening(&run.slot), [true, false, true]);
         let plain = Slot::start(&program(&connector, |it| it.checkpoints = None), &options()).await.unwrap();
@@ -381,7 +382,7 @@ async fn state_does_not_expire_while_the_topology_is_inactive() {
         batch.push([Value::Timestamp(Timestamp::from_millis(1_000_000))]);
         connector.send(batch);
         advance(&mut run, 3).await;
-        assert_eq!(lock(&connector.external).written, written);
+        assert_eq!(connector.external.lock().written, written);
     }
 }
 
@@ -423,9 +424,9 @@ async fn timers_can_wait_while_the_topology_is_inactive() {
 
     run.slot.deactivate();
     advance(&mut run, 60).await;
-    assert_eq!(lock(&connector.external).written, 0);
+    assert_eq!(connector.external.lock().written, 0);
 
     run.slot.activate();
     advance(&mut run, 4).await;
-    assert_eq!(lock(&connector.external).written, 1);
+    assert_eq!(connector.external.lock().written, 1);
 }

@@ -3,7 +3,7 @@
 //! These barriers save no state. They only mark points at which a bolt has received all changes for some prefix of each
 //! input.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The time between two barriers.
 const INTERVAL_NS: u64 = 100_000_000;
@@ -24,7 +24,7 @@ struct Schedule {
 
 impl LocalBarriers {
     fn lock(&self) -> MutexGuard<'_, Schedule> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts a spout lane.

@@ -2,9 +2,10 @@
 
 mod barriers;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall_component::checkpoint::{LaneReport, Participant};
 use squall_component::health::{Health, Issue};
 use squall_component::output::Feedback;
@@ -207,7 +208,7 @@ impl Control {
 
     /// Registers a lane to be woken on every change.
     pub fn register_lane(&self, lane: Arc<dyn Notify>) {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner).push(lane);
+        self.lanes.lock().push(lane);
     }
 
     /// Returns the current phase.
@@ -239,7 +240,7 @@ impl Control {
 
     /// Wakes all lanes.
     pub fn wake_all(&self) {
-        let lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let lanes = self.lanes.lock().clone();
         lanes.iter().for_each(|lane| lane.notify());
     }
 
@@ -248,7 +249,7 @@ impl Control {
         if let Some(participant) = &self.participant {
             return participant.fail(format!("task {task} was killed"));
         }
-        let mut kills = self.kills.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kills = self.kills.lock();
         kills.push(task);
         self.kill_count.store(kills.len(), Ordering::Release);
         drop(kills);
@@ -261,7 +262,7 @@ impl Control {
         if self.kill_count.load(Ordering::Acquire) == 0 {
             return Vec::new();
         }
-        let mut kills = self.kills.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kills = self.kills.lock();
         let taken = kills.extract_if(.., |task| owns(*task)).collect();
         self.kill_count.store(kills.len(), Ordering::Release);
         taken
@@ -269,7 +270,7 @@ impl Control {
 
     /// Makes these spouts fail all their pending roots as lost.
     pub fn lose(&self, spouts: Arc<[ComponentId]>) {
-        let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut losses = self.losses.lock();
         losses.push(spouts);
         self.loss_count.store(losses.len(), Ordering::Release);
         drop(losses);
@@ -282,7 +283,7 @@ impl Control {
         if self.loss_count.load(Ordering::Acquire) == seen {
             return Vec::new();
         }
-        self.losses.lock().unwrap_or_else(PoisonError::into_inner)[seen..].to_vec()
+        self.losses.lock()[seen..].to_vec()
     }
 
     /// Pauses the spouts because the local disk is full, or resumes them if `cause` is `None`. With checkpoints, the
@@ -295,7 +296,7 @@ impl Control {
             next_step: "free space on that disk; the topology then continues by itself",
         });
         let shown = issue.map(|issue| self.health.show(issue));
-        *self.disk_issue.lock().unwrap_or_else(PoisonError::into_inner) = shown;
+        *self.disk_issue.lock() = shown;
         if cause.is_none() && self.phase() != Phase::Stopping {
             tracing::info!("the disk has room again, so the topology continues");
         }

@@ -1,10 +1,11 @@
 //! Commands to a lane and events from it, for migrations and upgrades.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use squall_component::token::Notify;
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{KeyGroup, TaskId};
@@ -73,7 +74,7 @@ impl Mailbox {
 
     /// Queues a command and wakes the lane.
     pub fn send(&self, command: LaneCommand) {
-        let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut commands = self.commands.lock();
         commands.push(command);
         self.has_commands.store(true, Ordering::Release);
         drop(commands);
@@ -86,7 +87,7 @@ impl Mailbox {
         if !self.has_commands.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut commands = self.commands.lock();
         self.has_commands.store(false, Ordering::Release);
         std::mem::take(&mut commands)
     }

@@ -1,9 +1,10 @@
 //! Collects the metrics and activity of a slot's lanes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use squall_component::clock::Clock;
 use squall_component::inbox::{Inbox, Message, Rest};
 use squall_component::metrics::{
@@ -154,11 +155,11 @@ impl Registry {
     /// Adds a lane.
     pub fn add(&self, lane: LaneEntry) {
         lane.nodes.iter().for_each(|node| node.metrics.keys().start(&self.topology, node.component));
-        self.tables.write().unwrap_or_else(PoisonError::into_inner).lanes.push(Arc::new(lane));
+        self.tables.write().lanes.push(Arc::new(lane));
     }
 
     fn read_tables(&self) -> RwLockReadGuard<'_, Tables> {
-        self.tables.read().unwrap_or_else(PoisonError::into_inner)
+        self.tables.read()
     }
 
     fn lanes(&self) -> Vec<Arc<LaneEntry>> {
@@ -170,7 +171,7 @@ impl Registry {
         if !self.read_tables().lanes.iter().any(|lane| lane.is_over()) {
             return;
         }
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.tables.write();
         let Tables { lanes, past } = &mut *tables;
         for lane in lanes.extract_if(.., |lane| lane.is_over()) {
             lane.nodes.iter().for_each(|node| past[node.component].add(node, &*lane.inbox));

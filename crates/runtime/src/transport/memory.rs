@@ -4,12 +4,13 @@
 //! channel. Tests can cut connections and remove slots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::cluster::Refusal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -54,7 +55,7 @@ impl Network {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code under the lock can panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Accepts connections at this address.

@@ -1,9 +1,10 @@
 //! Injects seeded failures, delays, panics and task restarts into a topology.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_component::builder::TopologyBuilderExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_engine::hash::value_hash;
@@ -131,7 +132,7 @@ impl Draws {
 fn injector(rules: Vec<Rule>, draws: Draws) -> Injector {
     let draws = Mutex::new(draws);
     Arc::new(move || {
-        let mut draws = draws.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut draws = draws.lock();
         let mut fault = Fault::default();
         for rule in &rules {
             let drawn = draws.draw();

@@ -1,9 +1,10 @@
 //! A mock spout that emits a scripted sequence of rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_engine::ledger::FailureKind;
 use squall_runtime::checkpoint::format::{SplitEntry, TaskEntry};
 use squall_runtime::checkpoint::{Rewindable, SaveOutcome};
@@ -193,7 +194,7 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn spout(&self) -> MockSpout {

@@ -1,9 +1,10 @@
 //! A segment's file that is still being downloaded, in pieces and in any order.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use squall_types::Code;
 
 use super::Local;
@@ -49,7 +50,7 @@ impl Download {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     /// Returns the pool in whose folder the file lies.
@@ -133,7 +134,7 @@ impl Download {
         let mut progress = self.progress();
         while progress.pieces[pieces.clone()].iter().any(|piece| *piece != Piece::Present) {
             progress.failure.clone().map_or(Ok(()), Err)?;
-            progress = self.changed.wait(progress).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut progress);
         }
         Ok(())
     }

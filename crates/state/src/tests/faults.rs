@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -41,7 +42,7 @@ impl std::fmt::Debug for WriteFaults {
 impl WriteFaults {
     /// If a write exceeds the room, writes only the bytes that fit, and fails.
     pub(crate) fn interrupt(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut current = self.0.lock().unwrap();
+        let mut current = self.0.lock();
         let Some(fault) = current.as_mut() else { return Ok(()) };
         if bytes.len() <= fault.room {
             fault.room -= bytes.len();
@@ -57,11 +58,11 @@ impl WriteFaults {
     }
 
     fn set(&self, fault: Option<Fault>) {
-        *self.0.lock().unwrap() = fault;
+        *self.0.lock() = fault;
     }
 
     fn is_set(&self) -> bool {
-        self.0.lock().unwrap().is_some()
+        self.0.lock().is_some()
     }
 }
 

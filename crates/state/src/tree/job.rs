@@ -2,8 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::merge::Inputs;
 use crate::error::{DISK_FULL, Result, StoredError};
@@ -38,7 +40,7 @@ struct Shared {
 impl Shared {
     /// Writes the run, or waits for the thread that does. Fails, and sets no result, only if the disk is full.
     fn attempt(&self) -> Result {
-        let mut unwritten = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unwritten = self.inputs.lock();
         let Some(inputs) = unwritten.as_ref() else { return Ok(()) };
         let _span = tracing::debug_span!("merge", runs = inputs.runs.len(), input_bytes = self.input_bytes).entered();
         let began = Instant::now();

@@ -1,12 +1,12 @@
 //! The Python processes that a component's tasks in one slot share.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use squall::metrics::Counter;
 use squall::{BoltContext, HealthReporter, Severity, TaskId, Value};
-use squall_types::lock;
 
 use super::batch::Request;
 use super::child::{Child, ChildError, Launcher, RESTARTED, RESTARTED_ADVICE, Spec};
@@ -46,7 +46,7 @@ pub(super) struct Client {
 impl SharedPool {
     /// Joins the pool. The first task starts a child, so that a broken script fails before any row is read.
     pub fn open(&self, name: &str, spec: &Arc<Spec>, context: &BoltContext<'_>) -> Result<Client, ChildError> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let pool = if let Some(pool) = shared.upgrade() {
             pool
         } else {
@@ -70,13 +70,13 @@ impl Client {
         let mut child = self.child().map_err(|error| self.fatal(&error))?;
         let error = match child.call(&request.message) {
             Ok(reply) => {
-                lock(&self.pool.idle).push(child);
+                self.pool.idle.lock().push(child);
                 return Ok(Ok(reply));
             }
             Err(error) => error,
         };
         // The other children may have been killed too, and each would count as another crash on this row.
-        let others = std::mem::take(&mut *lock(&self.pool.idle));
+        let others = std::mem::take(&mut *self.pool.idle.lock());
         drop(others);
         if error.is_lost() { Ok(Err(error)) } else { Err(self.fatal(&error)) }
     }
@@ -101,7 +101,7 @@ impl Client {
 
     /// Records that this task has rows. Returns the number of the pool's tasks if the others have had none lately, or 1.
     pub fn borrowable_tasks(&self) -> usize {
-        let mut user = lock(&self.pool.user);
+        let mut user = self.pool.user.lock();
         match *user {
             Some((task, since)) if task == self.task && since.elapsed() >= BORROW_AFTER => {
                 return Arc::strong_count(&self.pool);
@@ -114,11 +114,11 @@ impl Client {
 
     /// Returns the last successful row of each recent reply, newest first.
     pub fn last_successes(&self, is_timer: bool) -> VecDeque<Arc<Request>> {
-        lock(&self.pool.last_successes)[usize::from(is_timer)].clone()
+        self.pool.last_successes.lock()[usize::from(is_timer)].clone()
     }
 
     pub fn add_success(&self, is_timer: bool, request: Request) {
-        let successes = &mut lock(&self.pool.last_successes)[usize::from(is_timer)];
+        let successes = &mut self.pool.last_successes.lock()[usize::from(is_timer)];
         successes.truncate(KEPT_SUCCESSES - 1);
         successes.push_front(Arc::new(request));
     }
@@ -129,7 +129,7 @@ impl Client {
     }
 
     fn child(&self) -> Result<Child, ChildError> {
-        let idle = lock(&self.pool.idle).pop();
+        let idle = self.pool.idle.lock().pop();
         let mut child = idle.map_or_else(|| self.pool.launcher.start(), Ok);
         for _ in 1..START_ATTEMPTS {
             let Some(error) = child.as_ref().err().filter(|error| error.is_lost()) else { break };

@@ -1,11 +1,12 @@
 //! The `python` source: reads the rows and positions that a generator yields.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
@@ -145,7 +146,7 @@ impl Source for PythonSource {
 impl Drop for PythonSource {
     fn drop(&mut self) {
         let Some(Running { events, stop, thread, .. }) = self.running.take() else { return };
-        let mut stop = stop.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stop = stop.lock();
         stop.is_requested = true;
         let interrupt = stop.interrupt.take();
         drop((stop, events));
@@ -160,13 +161,12 @@ impl Drop for PythonSource {
 
 impl Reader {
     fn run(mut self, mut position: Value, events: &SyncSender<Event>, stop: &Mutex<Stop>) {
-        let lock = || stop.lock().unwrap_or_else(PoisonError::into_inner);
         let mut backoff = jittered(Duration::from_millis(100), Duration::from_secs(30));
         loop {
             let before = position.clone();
             let read = self.child.take().map_or_else(|| self.launcher.start(), Ok).and_then(|mut child| {
                 let interrupt = child.interrupter().map_err(|error| ChildError::Lost(error.to_string()))?;
-                let mut stop = lock();
+                let mut stop = stop.lock();
                 if stop.is_requested {
                     return Ok(());
                 }
@@ -174,9 +174,9 @@ impl Reader {
                 drop(stop);
                 self.read(&mut child, &mut position, events)
             });
-            lock().interrupt = None;
+            stop.lock().interrupt = None;
             let Err(error) = read else { return };
-            if lock().is_requested || !self.send(events, Event::Restarting) {
+            if stop.lock().is_requested || !self.send(events, Event::Restarting) {
                 return;
             }
             if position != before {
@@ -185,7 +185,7 @@ impl Reader {
             self.restarts.increment();
             self.health.problem(&format!("{error}; the generator starts again from its last position"));
             std::thread::park_timeout(backoff.delay());
-            if lock().is_requested {
+            if stop.lock().is_requested {
                 return;
             }
         }

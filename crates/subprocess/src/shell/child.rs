@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use squall::{Logger, SpoutWaker};
-use squall_types::lock;
 use tempfile::TempDir;
 
 use super::commands::CommandQueue;
@@ -157,7 +157,7 @@ fn forward(
             Ok(Message::Sync) => {
                 // The session must learn that the child has survived its error.
                 let may_absorb = !std::mem::take(&mut follows_error);
-                if commands.upgrade().is_some_and(|commands| lock(&commands).answered(may_absorb)) {
+                if commands.upgrade().is_some_and(|commands| commands.lock().answered(may_absorb)) {
                     continue;
                 }
             }
@@ -211,14 +211,14 @@ impl Child {
             // One write takes them all, because a checkpoint can ack more tuples than the queue of writes holds.
             return self.send(Outbox(commands.concat()));
         }
-        let mut queue = lock(&self.commands);
+        let mut queue = self.commands.lock();
         commands.into_iter().for_each(|command| queue.push(command));
         Ok(())
     }
 
     /// Returns the number of commands that were answered since the last call, but whose `sync` is not passed on.
     pub fn take_absorbed(&self) -> usize {
-        lock(&self.commands).take_absorbed()
+        self.commands.lock().take_absorbed()
     }
 
     /// Returns the next message, or `None` if none arrives within `wait`.

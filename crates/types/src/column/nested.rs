@@ -5,12 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Column, DataType};
-use crate::sync::lock;
 
 const MAX_TEXT_BYTES: usize = 64 << 10;
 /// The memory that all interned shapes may take.
@@ -98,7 +97,7 @@ impl NestedType {
             return Err(TypeError(format!("the type is longer than {limit} KiB; declare a part as json")));
         }
 
-        let mut interned = lock(&INTERNED);
+        let mut interned = INTERNED.lock();
         if let Some(known) = interned.by_text.get(entry.text.as_str()) {
             return Ok(*known);
         }

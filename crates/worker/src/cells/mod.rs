@@ -7,9 +7,10 @@ mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall_daemon::s3::S3;
 use squall_daemon::{Peers, chain};
 use squall_proto::internal::cell_response::Outcome;
@@ -21,7 +22,7 @@ use squall_proto::internal::{
 use squall_proto::{Failure, MAX_RESPONSE_BYTES, files};
 use squall_types::cluster::checkpoint_files::{HEAD_KEY, transfer_time};
 use squall_types::cluster::{TopologyName, WorkerName};
-use squall_types::{codes, lock};
+use squall_types::codes;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -101,7 +102,7 @@ impl Cells {
     /// Returns an issue if slots need the store, but the masters are too old to have one. The worker must report this,
     /// because such masters do not show the slots' own issues.
     pub(crate) fn issue(&self) -> Option<HealthIssue> {
-        lock(&self.unsupported_at).filter(|at| at.elapsed() < REPORTED_FOR).map(|_| HealthIssue {
+        self.unsupported_at.lock().filter(|at| at.elapsed() < REPORTED_FOR).map(|_| HealthIssue {
             code: codes::LEVEL_OUT_OF_REACH,
             cause: "a source is waiting, because storing its positions requires feature level 6".to_owned(),
             next_step: "upgrade all masters".to_owned(),
@@ -111,7 +112,7 @@ impl Cells {
 
     /// Replaces the list of masters.
     pub(crate) fn set_masters(&self, masters: Vec<String>) {
-        *lock(&self.masters) = masters;
+        *self.masters.lock() = masters;
     }
 
     /// Performs an operation, or returns a message for the slot.
@@ -132,7 +133,7 @@ impl Cells {
             return answer.map_err(|error| error.to_string());
         }
         let copies = self.copies.clone();
-        let finished = tokio::task::spawn_blocking(move || with_copy(&lock(&copies), &scope, operation, answer));
+        let finished = tokio::task::spawn_blocking(move || with_copy(&copies.lock(), &scope, operation, answer));
         finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -189,8 +190,8 @@ impl Cells {
 
     /// Deletes the copies of all other scopes.
     pub(crate) fn retain(&self, scopes: &BTreeSet<Scope>) {
-        lock(&self.secrets).retain(|scope, _| scopes.contains(scope));
-        if let Err(error) = lock(&self.copies).retain(scopes) {
+        self.secrets.lock().retain(|scope, _| scopes.contains(scope));
+        if let Err(error) = self.copies.lock().retain(scopes) {
             tracing::warn!(error = chain(&error), "cannot delete unused copies of cells");
         }
     }
@@ -202,7 +203,7 @@ impl Cells {
         timeout: Duration,
         call: impl Fn(Channel, Request<T>) -> F,
     ) -> Result<R, AccessError> {
-        let (masters, deadline) = (lock(&self.masters).clone(), Instant::now() + 2 * timeout);
+        let (masters, deadline) = (self.masters.lock().clone(), Instant::now() + 2 * timeout);
         let mut last = AccessError::Unavailable("no master is known".to_owned());
         for master in masters {
             let mut request = Request::new(message.clone());
@@ -213,7 +214,7 @@ impl Cells {
             };
             match answer.map_err(AccessError::from) {
                 Ok(response) => {
-                    *lock(&self.unsupported_at) = None;
+                    *self.unsupported_at.lock() = None;
                     return Ok(response.into_inner());
                 }
                 Err(error @ (AccessError::Refused(_) | AccessError::Full(_) | AccessError::Bucket(_))) => {
@@ -222,10 +223,10 @@ impl Cells {
                 Err(error) => last = error,
             }
             if matches!(last, AccessError::Unsupported) {
-                *lock(&self.unsupported_at) = Some(Instant::now());
+                *self.unsupported_at.lock() = Some(Instant::now());
             }
             // Later operations try this master last.
-            lock(&self.masters).sort_by_key(|address| *address == master);
+            self.masters.lock().sort_by_key(|address| *address == master);
         }
         Err(last)
     }

@@ -3,7 +3,6 @@
 use squall_proto::internal::SecretValuesRequest;
 use squall_proto::internal::secret_delivery_client::SecretDeliveryClient;
 use squall_types::cluster::SecretPolicy;
-use squall_types::lock;
 
 use super::{AccessError, CELL_TIMEOUT, Cells, Scope};
 
@@ -22,7 +21,7 @@ impl Cells {
         let call = |channel, request| async move { SecretDeliveryClient::new(channel).values(request).await };
         let answer = self.ask_masters(request, CELL_TIMEOUT, call).await;
 
-        let mut fetched = lock(&self.secrets);
+        let mut fetched = self.secrets.lock();
         match (answer, fetched.get(&scope)) {
             (Ok(secrets), _) => {
                 let variable = |(name, value): (String, _)| (SecretPolicy::stored_variable(&name), value);

@@ -1,9 +1,10 @@
 //! The gRPC service that streams slot logs to the leader, which authenticates with a ticket that it issued.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use regex::{Regex, RegexBuilder};
 use squall_daemon::certs::{Identity, Peer};
 use squall_proto::internal::slot_logs_server::SlotLogs;
@@ -41,7 +42,7 @@ pub(crate) struct Ticket(Arc<Mutex<String>>);
 impl Ticket {
     /// Stores the ticket that the leader has issued.
     pub(crate) fn set(&self, ticket: String) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ticket;
+        *self.0.lock() = ticket;
     }
 
     /// Returns `true` if a request has the ticket and, with TLS, comes from a master.
@@ -52,7 +53,7 @@ impl Ticket {
     }
 
     fn matches(&self, presented: Option<&str>) -> bool {
-        let ticket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let ticket = self.0.lock();
         // The comparison need not take constant time, because each connection has a new ticket.
         !ticket.is_empty() && presented == Some(ticket.as_str())
     }

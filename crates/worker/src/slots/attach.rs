@@ -53,9 +53,9 @@ pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), AttachError
 
 async fn handshake(socket: UnixStream) -> Option<Attached> {
     // Never reconnect: a later listener on this path would be a different process.
-    let socket = Arc::new(OnceLock::from(std::sync::Mutex::new(Some(socket))));
+    let socket = Arc::new(OnceLock::from(parking_lot::Mutex::new(Some(socket))));
     let connector = tower::service_fn(move |_| {
-        let socket = socket.get().and_then(|it| it.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take());
+        let socket = socket.get().and_then(|it| it.lock().take());
         async move { socket.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe)) }
     });
     let endpoint = Endpoint::from_static("http://slot").max_frame_size(squall_proto::FRAME_BYTES);

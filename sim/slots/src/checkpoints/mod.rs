@@ -8,9 +8,10 @@ mod store;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall::ProblemKind;
 use squall::store::{Cell, MemoryStore};
 use squall_types::cluster::{SlotId, WorkerName};
@@ -137,7 +138,7 @@ impl Audit {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Sets the workers that cannot reach the masters.

@@ -2,8 +2,8 @@
 
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use squall::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 use squall_proto::internal::FileRange;
 use squall_proto::v1;
@@ -36,7 +36,7 @@ impl MastersStore {
 
     /// Returns the error behind the first failed operation.
     pub fn take_failure(&self) -> Option<CliError> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 
     async fn ask<Q: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
@@ -47,7 +47,7 @@ impl MastersStore {
         let answer = self.client.lock().await.ask(|link| call(CheckpointsClient::new(link), request.clone())).await;
         answer.map_err(|error| {
             let converted = StoreError::unavailable(&error);
-            self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            self.failure.lock().get_or_insert(error);
             converted
         })
     }

@@ -1,9 +1,9 @@
 //! Checks and runs the queries of the dashboard's editor.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use squall::{Cause, Code, Column, Runner, Value};
 use squall_dashboard::editor::{
@@ -32,11 +32,11 @@ pub(super) struct Editor(Mutex<(Session, String)>);
 impl Editor {
     /// Replaces the session, and the query with which the editor starts.
     pub fn set(&self, session: Session, query: &str) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (session.for_editor(), query.to_owned());
+        *self.0.lock() = (session.for_editor(), query.to_owned());
     }
 
     fn get(&self) -> (Session, String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

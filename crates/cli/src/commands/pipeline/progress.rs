@@ -1,10 +1,10 @@
 //! The progress bar of `squall run` and `squall sql`, and the warnings that are printed above it.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use squall::metrics::Snapshot;
 use squall_pipeline::Outline;
 use tracing::{Level, Metadata};
@@ -49,7 +49,7 @@ impl Progress {
 
     /// Prints the runtime's warnings and the components' messages above `bar`.
     pub fn around(bar: ProgressBar, output: Output) -> Self {
-        *DISPLAY.lock().unwrap_or_else(PoisonError::into_inner) = Some(bar.clone());
+        *DISPLAY.lock() = Some(bar.clone());
         // Leave fatal errors out of the log, because the summary prints them with their codes.
         print_logs(output, |event| match *event.level() {
             Level::ERROR => !event.target().ends_with("::reporter"),
@@ -81,7 +81,7 @@ impl Progress {
 
     pub fn finish(&self) {
         self.bar.finish_and_clear();
-        DISPLAY.lock().unwrap_or_else(PoisonError::into_inner).take();
+        DISPLAY.lock().take();
     }
 }
 
@@ -120,7 +120,7 @@ fn is_file(stream: &impl std::os::fd::AsFd) -> bool {
 
 impl Write for Warnings {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let display = DISPLAY.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let display = DISPLAY.lock().clone();
         display
             .unwrap_or_else(ProgressBar::hidden)
             .suspend(|| crate::output::write_stderr(&String::from_utf8_lossy(bytes)));

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 
 use futures_util::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use squall::{Cause, Monitor, Outcome, Program};
 use squall_dashboard::{Backend, Dashboard, Grpc, LocalRun, Site};
 use squall_host::LiveSlot;
@@ -43,7 +44,7 @@ struct Run {
 
 impl Run {
     fn lock(&self) -> MutexGuard<'_, v1::Topology> {
-        self.topology.lock().unwrap_or_else(PoisonError::into_inner)
+        self.topology.lock()
     }
 }
 
@@ -102,7 +103,7 @@ impl Ui {
 
     /// Sets the service of the run's results.
     pub fn set_results(&self, service: Option<Grpc>) {
-        *squall_types::lock(&self.run.results) = service;
+        *self.run.results.lock() = service;
     }
 
     /// Shows the slot that has started.
@@ -183,6 +184,6 @@ impl LocalRun for Run {
     }
 
     fn results(&self) -> Option<Grpc> {
-        squall_types::lock(&self.results).clone()
+        self.results.lock().clone()
     }
 }

@@ -2,14 +2,13 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use squall_daemon::certs;
 use squall_dashboard::Grpc;
 use squall_master::config::{PORT, RESULTS_OFFSET, Results};
 use squall_pipeline::Pipeline;
 use squall_results::Folder;
-use squall_types::lock;
 use tokio::runtime::Runtime;
 
 use super::parts::{self, failed};
@@ -51,7 +50,7 @@ impl LocalResults {
         let names = pipeline.results().into_iter().map(str::to_owned).collect();
         self.folder.set(pipeline.name().to_owned(), names, state.to_owned());
 
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start(port, has_dashboard, output)?);
         }

@@ -1,9 +1,10 @@
 //! Downloads the segments of restored runs while their tasks are running.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use squall_state::{Download, Pool, Segment, SegmentInfo};
 use squall_types::codes;
 use tokio::sync::Notify;
@@ -52,7 +53,7 @@ const STOPPED: &str = "the topology stopped or restarted before its state was do
 
 impl Downloads {
     fn segments(&self) -> MutexGuard<'_, Segments> {
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+        self.segments.lock()
     }
 
     /// Returns `true` if a segment of this size should be downloaded in the background. Otherwise the caller downloads

@@ -1,10 +1,10 @@
 //! Finds the files that retained checkpoints share with earlier ones, so that clean-up spares them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall_types::codes::CHECKPOINT_DAMAGED;
-use squall_types::lock;
 
 use crate::checkpoint::format::{CheckpointId, Head, Manifest, RunIndex};
 use crate::store::{Store, StoreError};
@@ -38,7 +38,7 @@ impl SharedFiles {
     fn insert(&self, head: &Head, manifest: &Manifest) -> Arc<RunFiles> {
         let files = Arc::new(RunFiles { listed: manifest.run_files(), indexes: manifest.indexes().cloned().collect() });
 
-        let Known { checkpoints, indexed, .. } = &mut *lock(&self.0);
+        let Known { checkpoints, indexed, .. } = &mut *self.0.lock();
         checkpoints.retain(|(id, _)| *id != manifest.id && head.retained().any(|retained| retained.id == *id));
         checkpoints.push((manifest.id, files.clone()));
         indexed.retain(|name, _| checkpoints.iter().any(|(_, files)| files.listed.contains(name)));
@@ -46,23 +46,23 @@ impl SharedFiles {
     }
 
     fn files_of(&self, checkpoint: CheckpointId) -> Option<Arc<RunFiles>> {
-        lock(&self.0).checkpoints.iter().find(|(id, _)| *id == checkpoint).map(|(_, files)| files.clone())
+        self.0.lock().checkpoints.iter().find(|(id, _)| *id == checkpoint).map(|(_, files)| files.clone())
     }
 
     async fn files_in(&self, store: &Arc<dyn Store>, index: &RunIndex) -> Result<Arc<Vec<String>>, StoreError> {
-        let known = lock(&self.0).indexed.get(index.name()).cloned();
+        let known = self.0.lock().indexed.get(index.name()).cloned();
         if let Some(files) = known {
             return Ok(files);
         }
 
         let files = Arc::new(index.read_files(store).await?);
-        lock(&self.0).indexed.insert(index.name().to_owned(), files.clone());
+        self.0.lock().indexed.insert(index.name().to_owned(), files.clone());
         Ok(files)
     }
 
     /// Records the files of the latest checkpoint that are not in `stored`, the content of the store.
     pub async fn find_lost(&self, store: &Arc<dyn Store>, head: &Head, stored: &[String]) -> Result<(), StoreError> {
-        lock(&self.0).stored_files = stored.len();
+        self.0.lock().stored_files = stored.len();
         let Some(files) = head.latest.as_ref().and_then(|latest| self.files_of(latest.id)) else { return Ok(()) };
 
         let stored: BTreeSet<_> = stored.iter().collect();
@@ -76,19 +76,19 @@ impl SharedFiles {
         }
 
         let newest = lost.iter().filter_map(|name| CheckpointId::of_file(name)).map(|id| id.number).max();
-        let known = &mut *lock(&self.0);
+        let known = &mut *self.0.lock();
         known.newest_lost = known.newest_lost.max(newest.unwrap_or(0));
         Ok(())
     }
 
     /// Returns the number of the newest checkpoint that has written a file that is lost, or 0.
     pub fn newest_lost(&self) -> u64 {
-        lock(&self.0).newest_lost
+        self.0.lock().newest_lost
     }
 
     /// Returns the number of files in the last listing.
     pub fn stored_files(&self) -> usize {
-        lock(&self.0).stored_files
+        self.0.lock().stored_files
     }
 
     /// Returns `names` without the files that a retained checkpoint needs.

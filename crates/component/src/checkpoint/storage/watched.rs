@@ -4,9 +4,10 @@
 //! worker's broken link from an outage of the store.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_types::codes;
 use tokio::time::Instant;
 
@@ -76,7 +77,7 @@ impl Watched {
     }
 
     fn requests(&self) -> MutexGuard<'_, Requests> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requests.lock()
     }
 
     fn begin(&self) -> Request<'_> {

@@ -4,8 +4,9 @@ mod definition;
 mod downsample;
 pub(crate) mod layout;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_proto::v1;
 use squall_types::Value;
 
@@ -46,12 +47,12 @@ pub(crate) struct Content {
 
 impl SharedView {
     pub fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.lock()
     }
 
     /// Returns the current version and content, unless that version is `seen`.
     pub fn newer_than(&self, seen: u64) -> Option<(u64, v1::ViewUpdate)> {
-        let mut rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rendered = self.rendered.lock();
         let changed = Some(self.content()).filter(|content| content.version != rendered.0).map(|it| it.clone());
         if let Some(content) = changed {
             *rendered = (content.version, content.render());

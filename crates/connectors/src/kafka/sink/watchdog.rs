@@ -1,11 +1,10 @@
 //! Reports and ends the calls of a producer that make no progress.
 
 use std::pin::pin;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::HealthReporter;
-use squall_types::lock;
 use tokio::time::{Instant, timeout};
 
 use crate::kafka::link::Link;
@@ -39,17 +38,17 @@ impl Watchdog {
     }
 
     pub(super) fn enter(&self, step: Step) {
-        let mut current = lock(&self.step);
+        let mut current = self.step.lock();
         *current = (step, current.1 + 1);
     }
 
     pub(super) fn step(&self) -> Step {
-        lock(&self.step).0
+        self.step.lock().0
     }
 
     /// Returns a number that grows with each step and each delivery report.
     fn progress(&self) -> u64 {
-        let steps = lock(&self.step).1;
+        let steps = self.step.lock().1;
         steps + self.link.reports()
     }
 

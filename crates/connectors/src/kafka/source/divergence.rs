@@ -11,7 +11,6 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset, bindings};
-use squall_types::lock;
 
 use super::monitor::Monitor;
 use super::position::Position;
@@ -73,7 +72,7 @@ pub(super) fn compare(
     position: &Position,
     log: Range<i64>,
 ) -> Result<Comparison, Fault> {
-    let current = lock(&monitor.shared.topic).epochs.get(&number).copied();
+    let current = monitor.shared.topic.lock().epochs.get(&number).copied();
     let epoch = match position.epoch.zip(current) {
         Some((saved, current)) if saved == current => return Ok(Comparison::Intact),
         Some((saved, current)) if saved < current => saved,

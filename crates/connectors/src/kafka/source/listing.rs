@@ -1,16 +1,16 @@
 //! Finds the topics whose names match a pattern.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender};
+use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::metadata::MetadataTopic;
 use regex::Regex;
 use squall::HealthReporter;
-use squall_types::lock;
 
 use super::KafkaSourceOptions;
 use super::reporting::Reporting;
@@ -75,7 +75,7 @@ impl Listing {
         thread::Builder::new().name("kafka-topics".to_owned()).spawn(move || {
             loop {
                 if let Some(found) = lister.list() {
-                    *lock(&topics) = Some(found);
+                    *topics.lock() = Some(found);
                     if lister.options.bounded {
                         return;
                     }
@@ -90,12 +90,12 @@ impl Listing {
 
     /// Returns the latest list, or `None` until the brokers have answered.
     pub(super) fn topics(&self) -> Option<BTreeSet<String>> {
-        lock(&self.topics).clone()
+        self.topics.lock().clone()
     }
 
     /// Returns `true` if the latest list lacks a topic.
     pub(super) fn lacks(&self, topic: &str) -> bool {
-        lock(&self.topics).as_ref().is_some_and(|topics| !topics.contains(topic))
+        self.topics.lock().as_ref().is_some_and(|topics| !topics.contains(topic))
     }
 }
 

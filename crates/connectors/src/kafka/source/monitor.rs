@@ -9,7 +9,6 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList};
 use squall::Clock;
-use squall_types::lock;
 
 use super::Start;
 use super::position::Position;
@@ -75,13 +74,13 @@ impl Monitor<'_> {
     /// Updates the topic's ID, leader epochs and number of partitions, and returns that number.
     pub(super) fn identify(&self) -> Result<usize, Fault> {
         // The lock keeps another thread from handling the log line with the ID after this one has read it.
-        let _identifying = lock(&self.shared.identifying);
+        let _identifying = self.shared.identifying.lock();
         let link = self.probe.context();
         self.drain_probe();
         let counted = link.count_partitions(self.probe.client(), self.topic());
         self.drain_probe();
         let found = Topic { id: link.topic_id(), partitions: counted?, epochs: link.leader_epochs() };
-        if std::mem::replace(&mut *lock(&self.shared.topic), found.clone()) != found {
+        if std::mem::replace(&mut *self.shared.topic.lock(), found.clone()) != found {
             self.shared.changed.store(true, Ordering::Release);
         }
         Ok(found.partitions)
@@ -92,7 +91,7 @@ impl Monitor<'_> {
         // The consumer's own request comes first, since only its errors arrive while the request is waiting.
         self.link().count_partitions(self.consumer.client(), self.topic()).inspect_err(|_| self.drain_probe())?;
         let count = self.identify()?;
-        let known = lock(&self.shared.found).len();
+        let known = self.shared.found.lock().len();
         if count <= known || (options.bounded && known > 0) {
             return Ok(());
         }
@@ -112,7 +111,7 @@ impl Monitor<'_> {
             None => Offsets::new(),
         };
 
-        lock(&self.shared.found).extend(lows.into_iter().zip(ends.into_values()).map(|((number, low), end)| {
+        self.shared.found.lock().extend(lows.into_iter().zip(ends.into_values()).map(|((number, low), end)| {
             let beginning = committed.get(&number).copied().unwrap_or(low);
             let start = if skips_old { firsts.get(&number).map_or(end, |first| end.min(*first)) } else { beginning };
             Found { start, beginning, end, is_from_group: committed.get(&number).is_some_and(|offset| *offset > 0) }
@@ -121,12 +120,12 @@ impl Monitor<'_> {
     }
 
     fn measure_ends(&self) -> Result<(), Fault> {
-        let numbers: Vec<i32> = lock(&self.shared.assigned).keys().copied().collect();
+        let numbers: Vec<i32> = self.shared.assigned.lock().keys().copied().collect();
         // A recreated topic can have fewer partitions.
-        let count = lock(&self.shared.topic).partitions;
+        let count = self.shared.topic.lock().partitions;
         let existing = || numbers.iter().copied().filter(|number| (*number as usize) < count);
         let (ends, highs) = (self.query(existing(), Offset::End)?, self.high_watermarks(existing())?);
-        let mut assigned = lock(&self.shared.assigned);
+        let mut assigned = self.shared.assigned.lock();
         for number in &numbers {
             let Some(partition) = assigned.get_mut(number) else { continue };
             partition.end = ends.get(number).copied().unwrap_or_default();
@@ -204,7 +203,7 @@ impl Monitor<'_> {
         while running {
             running = self.shared.sleep(INTERVAL);
             let acked: Vec<_> =
-                lock(&self.shared.assigned).iter().map(|(number, it)| (*number, Offset::Offset(it.acked))).collect();
+                self.shared.assigned.lock().iter().map(|(number, it)| (*number, Offset::Offset(it.acked))).collect();
             if acked.is_empty() || !self.shared.connected.load(Ordering::Relaxed) {
                 continue;
             }

@@ -15,7 +15,7 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset};
 use squall::{ProblemKind, RecordBatch};
 use squall_formats::pool::Jobs;
-use squall_types::{Backoff, lock};
+use squall_types::Backoff;
 
 use super::chunk::{Chunk, Layout};
 use super::divergence::{self, Comparison};
@@ -279,7 +279,7 @@ impl Reader<'_> {
     }
 
     fn follow_assignment(&mut self) {
-        let assigned = lock(&self.monitor.shared.assigned).clone();
+        let assigned = self.monitor.shared.assigned.lock().clone();
         for (number, wanted) in assigned {
             let (position, stop) = (wanted.from, wanted.stop);
             let is_identified = position.topic_id.is_some();
@@ -290,7 +290,7 @@ impl Reader<'_> {
         if let Err(fault) = self.check_topic_id().and_then(|_| self.follow_leaders()) {
             return self.retry(fault.kind, &fault.message);
         }
-        let count = lock(&self.monitor.shared.topic).partitions;
+        let count = self.monitor.shared.topic.lock().partitions;
         for number in self.open_partitions() {
             if self.partitions.get(&number).is_some_and(|it| it.stop == Some(it.position.offset)) {
                 self.finish(number);
@@ -306,7 +306,7 @@ impl Reader<'_> {
 
     /// Compares positions with the log again after a change of leader, which may have truncated it.
     fn follow_leaders(&mut self) -> Result<(), Fault> {
-        let topic = lock(&self.monitor.shared.topic).clone();
+        let topic = self.monitor.shared.topic.lock().clone();
         for number in self.open_partitions().into_iter().filter(|number| (*number as usize) < topic.partitions) {
             let Some(partition) = self.partitions.get_mut(&number) else { continue };
             let epoch = topic.epochs.get(&number).copied();
@@ -494,7 +494,7 @@ impl Reader<'_> {
 
     /// Handles the positions that belong to an earlier topic with the same name. Returns `true` if there were any.
     fn check_topic_id(&mut self) -> Result<bool, Fault> {
-        let topic = lock(&self.monitor.shared.topic).clone();
+        let topic = self.monitor.shared.topic.lock().clone();
         let Some(id) = topic.id else { return Ok(false) };
         let mut outdated = Vec::new();
         for (number, partition) in self.partitions.iter_mut().filter(|(_, it)| !it.ended) {
@@ -548,7 +548,7 @@ impl Reader<'_> {
     fn resume(&mut self, number: i32, offset: i64, high: i64) {
         let Some(partition) = self.partitions.get_mut(&number) else { return };
         partition.stop = partition.stop.map(|stop| stop.min(high));
-        let resumed = lock(&self.monitor.shared.topic).position(number, offset);
+        let resumed = self.monitor.shared.topic.lock().position(number, offset);
         partition.is_identified = resumed.topic_id.is_some();
         partition.check = Check::Done;
         self.reposition(number, |position| *position = resumed);

@@ -1,11 +1,11 @@
 //! The handles through which the readers of one task report.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use squall::metrics::{Counter, Gauge};
 use squall::{HealthReporter, Logger, SpoutContext, SpoutWaker};
-use squall_types::lock;
 
 use crate::OnLoss;
 use crate::loss::Losses;
@@ -51,7 +51,7 @@ pub(super) struct Lag {
 
 impl Lag {
     pub(super) fn set(&self, lag: i64) {
-        let mut total = lock(&self.total);
+        let mut total = self.total.lock();
         *total += lag - self.own.swap(lag, Ordering::Relaxed);
         self.gauge.set(*total);
     }

@@ -1,12 +1,13 @@
 //! Connects the runtime to the threads of one source task.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use parking_lot::Mutex;
 use squall::metrics::Counter;
 use squall::{
     Discovery, HealthReporter, Logger, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle,
@@ -15,7 +16,6 @@ use squall::{
 use squall_component::source::ReplayedSplit;
 use squall_formats::RegistryError;
 use squall_formats::pool::{self, Results};
-use squall_types::lock;
 
 use super::chunk::Layout;
 use super::position::{Fingerprint, Position, partition_of};
@@ -117,7 +117,7 @@ impl Shared {
         self.connected.store(outcome.is_ok(), Ordering::Relaxed);
         match outcome {
             Ok(()) => {
-                *lock(&self.answered) = Instant::now();
+                *self.answered.lock() = Instant::now();
                 self.connection_health.clear();
             }
             Err(fault) => fault.report(&self.connection_health),
@@ -142,7 +142,7 @@ impl Shared {
 
     /// Returns `true` if the brokers and the schema registry answer.
     fn is_healthy(&self) -> bool {
-        let is_fresh = lock(&self.answered).elapsed() < STALE_AFTER;
+        let is_fresh = self.answered.lock().elapsed() < STALE_AFTER;
         is_fresh && self.connected.load(Ordering::Relaxed) && !self.stalled.load(Ordering::Relaxed)
     }
 
@@ -284,7 +284,7 @@ impl KafkaSource {
     /// Closes the source of a deleted topic. A position is final if no message was known to follow it.
     pub(super) fn abandon(mut self) -> Vec<(SplitHandle, Abandoned)> {
         let Some(running) = &self.running else { return Vec::new() };
-        let assigned = std::mem::take(&mut *lock(&running.shared.assigned));
+        let assigned = std::mem::take(&mut *running.shared.assigned.lock());
         running.shared.lag.set(0);
 
         let mut partitions = Vec::new();
@@ -309,7 +309,7 @@ impl KafkaSource {
 
     /// Returns whether the topic has the partition that a split's ID names, or `None` until the brokers have answered.
     pub(super) fn has_found(&self, id: &str) -> Option<bool> {
-        let count = lock(&self.running.as_ref()?.shared.found).len();
+        let count = self.running.as_ref()?.shared.found.lock().len();
         (count > 0).then(|| partition_of(id).is_ok_and(|number| (number as usize) < count))
     }
 
@@ -319,7 +319,7 @@ impl KafkaSource {
 
     fn update(&self, split: SplitHandle, change: impl FnOnce(&mut Assigned)) -> Option<&Running> {
         let running = self.running.as_ref()?;
-        change(lock(&running.shared.assigned).get_mut(running.numbers.get(&split.index())?)?);
+        change(running.shared.assigned.lock().get_mut(running.numbers.get(&split.index())?)?);
         Some(running)
     }
 }
@@ -336,7 +336,7 @@ impl Running {
     /// be reached.
     fn report_state(&mut self, out: &mut SourceCollector<'_, Position>) {
         let is_healthy = self.shared.is_healthy();
-        let mut all = lock(&self.shared.assigned);
+        let mut all = self.shared.assigned.lock();
         for (reported, assigned) in self.partitions.values_mut().zip(all.values_mut()) {
             assigned.next = reported.position.offset;
             let distance = |from: i64, to: i64| (to - from).max(0).cast_unsigned();
@@ -383,8 +383,8 @@ impl Source for KafkaSource {
     fn discover(&mut self) -> Result<Discovery<Position>> {
         let shared = &self.running()?.shared;
         // The monitor identifies the topic before it lists the partitions.
-        let found = lock(&shared.found).clone();
-        let topic = lock(&shared.topic).clone();
+        let found = shared.found.lock().clone();
+        let topic = shared.topic.lock().clone();
         let split = |(found, number): (&Found, u32)| {
             let position = |offset| topic.position(number.cast_signed(), offset);
             let id = format!("{}/{number}", shared.options.client.topic);
@@ -403,11 +403,13 @@ impl Source for KafkaSource {
         let replayed = self.bounds.stops.get(&number).copied();
         let running = self.running()?;
         let shared = &running.shared;
-        let end = lock(&shared.found).get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
+        let end = shared.found.lock().get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
         let stop = replayed.or(shared.options.bounded.then_some(end));
         let next = from.offset;
         let position = from.clone();
-        lock(&shared.assigned)
+        shared
+            .assigned
+            .lock()
             .insert(number, Assigned { from, stop, paused: false, next, acked: next, end, high: None });
         let (drained, caught_up, batches, remembered) = Default::default();
         running.partitions.insert(number, Reported { split, position, drained, caught_up, batches, remembered });
@@ -437,7 +439,7 @@ impl Source for KafkaSource {
                 }
                 Event::Drained => {
                     // The last offsets may have no messages.
-                    let end = lock(&running.shared.assigned).get(&number).map_or(0, |assigned| assigned.end);
+                    let end = running.shared.assigned.lock().get(&number).map_or(0, |assigned| assigned.end);
                     partition.drained = Some(partition.position.offset.max(end));
                 }
                 Event::Blocked => partition.drained = None,
@@ -494,7 +496,7 @@ impl Source for KafkaSource {
             return before.offset <= after.offset && (before.topic_id.is_none() || before.topic_id == after.topic_id);
         }
 
-        let found = |running: &Running| lock(&running.shared.found).get(partition_of(id).ok()? as usize).copied();
+        let found = |running: &Running| running.shared.found.lock().get(partition_of(id).ok()? as usize).copied();
         after.last.is_none() && self.running.as_ref().and_then(found).is_some_and(|found| !found.is_from_group)
     }
 

@@ -146,7 +146,6 @@ impl StreamServer {
 
 impl Drop for StreamServer {
     fn drop(&mut self) {
-        self.state.clear_poison();
         self.kill();
     }
 }

@@ -1,11 +1,12 @@
 //! A fake receiving slot with a configurable speed.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use squall_runtime::transport::{
     Acceptor, Ask, Channel, ConnectError, Connection, Copied, Dialled, Hello, Inbound, Incoming, LaneNumber, Outbound,
     Outgoing, RemoteLane, StateResponse, Transport as _, Welcome,
@@ -76,7 +77,7 @@ pub fn welcome() -> Welcome {
 
 impl Acceptor for FakeAcceptor {
     fn greet(&self, _: &Hello) -> Result<Welcome, Refusal> {
-        self.closed.lock().unwrap().clone().map_or_else(|| Ok(welcome()), Err)
+        self.closed.lock().clone().map_or_else(|| Ok(welcome()), Err)
     }
 
     fn accept(&self, _: &Hello, channel: Channel) -> Result<Box<dyn Inbound>, Refusal> {
@@ -92,12 +93,12 @@ impl Acceptor for FakeAcceptor {
             gate: at.map(|at| self.gates[at].clone()),
             taken: at.map(|at| self.taken[at].clone()),
             row_cost_ns: self.row_cost_ns.clone(),
-            refusing: self.refusing.lock().unwrap().clone(),
+            refusing: self.refusing.lock().clone(),
         }))
     }
 
     fn give(&self, ask: &Ask) -> Result<StateResponse, Refusal> {
-        let given = self.given.lock().unwrap().clone().ok_or(Refusal::NotYet { version: ask.hello.version })?;
+        let given = self.given.lock().clone().ok_or(Refusal::NotYet { version: ask.hello.version })?;
         let (to, copied) = mpsc::unbounded_channel();
         given.into_iter().for_each(|part| to.send(part).unwrap());
         Ok(StateResponse::new(copied, 1, AssignmentVersion::new(3)))

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Counts and limits requests in flight.
 #[derive(Debug)]
@@ -64,7 +66,7 @@ impl Limiter {
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
         // The counts stay consistent even after a panic.
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 }
 

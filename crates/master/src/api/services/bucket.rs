@@ -9,7 +9,7 @@ use squall_control::{Refusal, Supported};
 use squall_daemon::s3::BucketAccess;
 use squall_proto::internal::{self, bucket_access_server};
 use squall_proto::v1::{self, bucket_server::Bucket};
-use squall_types::{codes, lock};
+use squall_types::codes;
 use tonic::{Request, Response, Status};
 
 use super::{read, secrets};
@@ -71,7 +71,7 @@ impl BucketService {
             settings.access_key_id = id;
         }
 
-        let mut inventory = lock(&self.0.bucket_files);
+        let mut inventory = self.0.bucket_files.lock();
         let inventory = inventory.of(bucket.since);
         v1::GetBucketResponse {
             settings: Some(settings),

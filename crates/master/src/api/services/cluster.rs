@@ -120,7 +120,7 @@ impl Cluster for ClusterService {
         };
         let mut status = self.with_snapshot(stale, status).await?;
         let write_limit = self.0.checkpoint_files.limits().bytes_per_second;
-        status.notes.extend(squall_types::lock(&self.0.store_load).advice(tokio::time::Instant::now(), write_limit));
+        status.notes.extend(self.0.store_load.lock().advice(tokio::time::Instant::now(), write_limit));
         if stale {
             // Include certificate issues, because they may be the reason that there is no leader.
             status.concerns.extend(crate::health::certificates::own(&self.0));

@@ -104,7 +104,7 @@ impl LinkHandler {
             return Ok(());
         }
         self.register(&worker, &registration).await?;
-        squall_types::lock(&self.leading.old_workers).record(&worker, hello.slot_level);
+        self.leading.old_workers.lock().record(&worker, hello.slot_level);
         let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let welcome = self.welcome(ticket.clone()).await;
         let (incarnation, outbound) = (registration.incarnation, self.outbound.clone());

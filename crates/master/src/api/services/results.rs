@@ -8,8 +8,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use squall_proto::v1::results_client::ResultsClient;
 use squall_proto::v1::results_server::Results;
 use squall_proto::{Failure, v1};
+use squall_types::codes;
 use squall_types::result::Scope;
-use squall_types::{codes, lock};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -58,7 +58,7 @@ impl ResultsService {
         let mut channel = self.0.results.channel.subscribe();
         let started = tokio::time::timeout(START_TIME, channel.wait_for(Option::is_some)).await;
         let Some(channel) = started.ok().and_then(|channel| channel.ok()?.clone()) else {
-            let failure = lock(&self.0.results.failure);
+            let failure = self.0.results.failure.lock();
             return Err(unavailable(failure.as_ref().map_or("it is starting", |failure| &failure.cause)));
         };
         Ok((ResultsClient::new(channel), request))

@@ -12,7 +12,7 @@ use squall_proto::internal::{
     UploadResult,
 };
 use squall_types::cluster::{Revision, TopologyName};
-use squall_types::{codes, lock};
+use squall_types::codes;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -104,10 +104,10 @@ impl StoreService {
     /// Adds what a topology may do in its next checkpoints to the result of a request that arrived at `now`.
     fn with_permissions(&self, topology: &TopologyName, now: Instant, result: FileResult) -> FileResult {
         let large_files = self.0.leading().is_ok_and(|leading| {
-            checkpoint_files::allows_large_files(&self.0.read(), topology, &lock(&leading.old_workers), now)
+            checkpoint_files::allows_large_files(&self.0.read(), topology, &leading.old_workers.lock(), now)
         });
 
-        let load = lock(&self.0.store_load);
+        let load = self.0.store_load.lock();
         FileResult {
             early_interval_ms: load.early_interval_ms(now, topology),
             least_interval_ms: load.pacing(now).least_interval().as_millis() as u32,
@@ -118,14 +118,14 @@ impl StoreService {
 
     /// Performs a step of a small checkpoint with its round, and measures it.
     async fn paced<T>(&self, wait: fn(Pacing) -> Duration, step: impl Future<Output = T>) -> T {
-        let wait = wait(lock(&self.0.store_load).pacing(Instant::now()));
+        let wait = wait(self.0.store_load.lock().pacing(Instant::now()));
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
 
         let began = Instant::now();
         let result = step.await;
-        lock(&self.0.store_load).record_step(began.elapsed());
+        self.0.store_load.lock().record_step(began.elapsed());
         result
     }
 

@@ -1,8 +1,9 @@
 //! Writes the topology metrics into a scrape.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -22,7 +23,7 @@ pub(crate) struct Exported(Arc<Mutex<Topologies>>);
 
 impl Exported {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Topologies> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Indexes the packages on this master and starts uploads and downloads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use squall_daemon::Sha256;
 use squall_types::cluster::BlobId;
 
@@ -243,7 +244,7 @@ impl BlobStore {
 
     fn lock(&self) -> MutexGuard<'_, Index> {
         // Each change affects one entry, so the index stays consistent after a panic.
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use squall_daemon::Sha256;
 use squall_types::cluster::BlobId;
@@ -34,15 +35,15 @@ impl Memory {
     }
 
     fn names(&self) -> Vec<String> {
-        self.0.lock().unwrap().files.keys().cloned().collect()
+        self.0.lock().files.keys().cloned().collect()
     }
 
     fn edit(&self, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
-        edit(self.0.lock().unwrap().files.get_mut(name).unwrap());
+        edit(self.0.lock().files.get_mut(name).unwrap());
     }
 
     fn answer<T: Send + 'static>(&self, work: impl FnOnce(&mut Files) -> io::Result<T>) -> DiskFuture<'_, T> {
-        let done = work(&mut self.0.lock().unwrap());
+        let done = work(&mut self.0.lock());
         Box::pin(std::future::ready(done))
     }
 }
@@ -241,7 +242,7 @@ async fn a_package_missing_from_the_disk_is_forgotten() {
         put(&store, package).await.unwrap();
     }
     let mut download = store.get(id(&lost), 0).await.unwrap();
-    disk.0.lock().unwrap().files.remove(&id(&lost).to_string());
+    disk.0.lock().files.remove(&id(&lost).to_string());
     disk.edit(&id(&short).to_string(), |data| data.truncate(10));
     assert!(matches!(download.next().await, Err(BlobError::Missing(_))));
     assert_eq!(store.size(id(&lost)), None, "whoever reads it finds out");
@@ -261,7 +262,7 @@ async fn a_missing_or_truncated_package_fails_before_its_download_starts() {
     put(&store, &lost).await.unwrap();
     put(&store, &short).await.unwrap();
 
-    disk.0.lock().unwrap().files.remove(&id(&lost).to_string());
+    disk.0.lock().files.remove(&id(&lost).to_string());
     disk.edit(&id(&short).to_string(), |data| data.truncate(3_999));
 
     assert!(matches!(store.get(id(&lost), 0).await, Err(BlobError::Missing(_))));
@@ -423,7 +424,7 @@ proptest! {
         runtime.block_on(async move {
             let disk = Memory::new(1 << 20);
             for name in names {
-                disk.0.lock().unwrap().files.insert(name, data.clone());
+                disk.0.lock().files.insert(name, data.clone());
             }
             let store = open(&disk).await;
             for kept in store.list() {

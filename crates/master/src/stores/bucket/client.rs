@@ -1,13 +1,14 @@
 //! A master's requests to the bucket.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use squall_control::registry::{BucketCredentials, BucketSettings};
 use squall_daemon::s3::{self, BucketAccess, Page, Reply, S3, S3Error, Verb};
-use squall_types::{codes, lock};
+use squall_types::codes;
 
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
@@ -51,7 +52,7 @@ impl Client {
 
     /// Returns the client of the cluster's bucket.
     pub(super) async fn of(core: &Core, settings: &BucketSettings) -> Answer<Self> {
-        let last = lock(&core.bucket_client.0).clone();
+        let last = core.bucket_client.0.lock().clone();
         if let Some((_, client)) = last.filter(|(known, _)| known == settings) {
             return Ok(client);
         }
@@ -70,7 +71,7 @@ impl Client {
 
         let access = BucketAccess { url, endpoint, region, key };
         let client = Self::new(core, &access).map_err(|error| failed(&access.url, error))?;
-        *lock(&core.bucket_client.0) = Some((settings.clone(), client.clone()));
+        *core.bucket_client.0.lock() = Some((settings.clone(), client.clone()));
         Ok(client)
     }
 

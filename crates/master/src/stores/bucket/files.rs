@@ -5,7 +5,6 @@ use squall_daemon::s3::Verb;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{FileResult, ListFiles, SignedUrls, UploadGrant};
 use squall_types::cluster::{Revision, TopologyName};
-use squall_types::lock;
 use tokio::time::Instant;
 
 use super::client::{Client, failed};
@@ -31,7 +30,7 @@ pub(crate) async fn access(
     reader: Reader,
 ) -> Answer<FileResult> {
     checkpoint_files::validate(&operation)?;
-    lock(&core.store_load).record(Instant::now(), topology, &operation);
+    core.store_load.lock().record(Instant::now(), topology, &operation);
 
     match &operation {
         Kind::Get(_) | Kind::GetRange(_) => return read(core, topology, operation, reader).await,
@@ -62,7 +61,7 @@ fn list(core: &Core, topology: &TopologyName, request: &ListFiles) -> Answer<Opt
         return Ok(None);
     };
 
-    let mut inventory = lock(&core.bucket_files);
+    let mut inventory = core.bucket_files.lock();
     let inventory = inventory.of(bucket.since);
     if !inventory.is_listed() {
         return Err(failed(&bucket.settings.url, "the leader has not been able to list it yet"));
@@ -79,7 +78,7 @@ fn list(core: &Core, topology: &TopologyName, request: &ListFiles) -> Answer<Opt
 fn discard(core: &Core, topology: &TopologyName, names: &[String]) {
     let state = core.read();
     let Some(bucket) = state.bucket() else { return };
-    let mut inventory = lock(&core.bucket_files);
+    let mut inventory = core.bucket_files.lock();
     let inventory = inventory.of(bucket.since);
 
     let mut unused = Vec::new();
@@ -199,7 +198,7 @@ pub(crate) fn end_upload(core: &Core, topology: &TopologyName, name: &str, bytes
     };
 
     let now = Instant::now();
-    lock(&core.bucket_files).of(target.bucket).confirm(target.object, bytes, now);
-    lock(&core.store_load).record_upload(now, topology);
+    core.bucket_files.lock().of(target.bucket).confirm(target.object, bytes, now);
+    core.store_load.lock().record_upload(now, topology);
     true
 }

@@ -8,7 +8,6 @@ use futures_util::{StreamExt as _, stream};
 use squall_control::State;
 use squall_control::registry::{Bucket, BucketSettings};
 use squall_types::cluster::Revision;
-use squall_types::lock;
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -53,14 +52,14 @@ pub(crate) async fn maintain(core: Arc<Core>) {
                 let began = Instant::now();
                 let cause = round(&core, &bucket, &mut listed).await.err().map(|fault| fault.failure().cause.clone());
 
-                let mut inventory = lock(&core.bucket_files);
+                let mut inventory = core.bucket_files.lock();
                 let inventory = inventory.of(bucket.since);
                 if let (Some(cause), None) = (&cause, inventory.problem()) {
                     tracing::warn!("cannot maintain the bucket: {cause}");
                 }
                 inventory.record_problem(cause, began);
             }
-            None => *lock(&core.bucket_files) = Inventory::default(),
+            None => *core.bucket_files.lock() = Inventory::default(),
         }
         tokio::time::sleep(ROUND).await;
     }
@@ -72,13 +71,13 @@ async fn round(core: &Core, bucket: &Bucket, listed: &mut Option<Listed>) -> Ans
     let began = Instant::now();
     let (is_listed, is_empty) = {
         let state = core.read();
-        let mut inventory = lock(&core.bucket_files);
+        let mut inventory = core.bucket_files.lock();
         inventory.of(bucket.since).forget_losses(began, |object| user_of(&state, object));
         (inventory.is_listed(), inventory.is_empty() && inventory.loss().is_none())
     };
     if !is_listed || !listed.as_ref().is_some_and(|listed| listed.is_current(bucket, is_empty, began)) {
         let objects = list(core, &client).await?;
-        lock(&core.bucket_files).of(bucket.since).replace(objects, began);
+        core.bucket_files.lock().of(bucket.since).replace(objects, began);
 
         let of = (bucket.since, bucket.settings.clone(), bucket.removing_since);
         *listed = Some(Listed { of, ended: Instant::now(), duration: began.elapsed() });
@@ -132,7 +131,7 @@ async fn list(core: &Core, client: &Client) -> Answer<Vec<(Object, u64)>> {
 async fn discard_unused_lineages(core: &Core, bucket: &Bucket) -> Answer<()> {
     let unused = |core: &Core| {
         let state = core.read();
-        let mut inventory = lock(&core.bucket_files);
+        let mut inventory = core.bucket_files.lock();
         let inventory = inventory.of(bucket.since);
 
         let mut objects = Vec::new();
@@ -151,17 +150,17 @@ async fn discard_unused_lineages(core: &Core, bucket: &Bucket) -> Answer<()> {
     // A replaced leader could list the files of a lineage whose head it has not seen.
     core.barrier().await?;
     let objects = unused(core);
-    lock(&core.bucket_files).of(bucket.since).discard(objects);
+    core.bucket_files.lock().of(bucket.since).discard(objects);
     Ok(())
 }
 
 async fn delete_discarded(core: &Core, bucket: &Bucket, client: &Client) -> Answer<()> {
-    let objects = lock(&core.bucket_files).of(bucket.since).discarded(DELETIONS_PER_ROUND);
+    let objects = core.bucket_files.lock().of(bucket.since).discarded(DELETIONS_PER_ROUND);
     let delete = |object: Object| async move { client.delete(object.key(core.local.cluster)).await.map(|()| object) };
 
     let mut deletions = stream::iter(objects).map(delete).buffer_unordered(CONCURRENT_DELETIONS);
     while let Some(object) = deletions.next().await {
-        lock(&core.bucket_files).of(bucket.since).record_deleted(&object?);
+        core.bucket_files.lock().of(bucket.since).record_deleted(&object?);
     }
     Ok(())
 }

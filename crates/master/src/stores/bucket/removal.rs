@@ -7,7 +7,6 @@ use squall_proto::files::Listing;
 use squall_proto::internal::PutFile;
 use squall_proto::internal::file_operation::Kind;
 use squall_types::cluster::{Revision, TopologyName};
-use squall_types::lock;
 
 use super::client::{Client, failed};
 use super::keys::{self, Object};
@@ -22,12 +21,12 @@ pub(super) async fn copy_and_forget(core: &Core, bucket: &Bucket, since: Revisio
     let is_cancelled = || core.read().bucket().is_none_or(|bucket| bucket.removing_since != Some(since));
     let mut copied = Vec::new();
 
-    let lineages = lock(&core.bucket_files).of(bucket.since).lineages();
+    let lineages = core.bucket_files.lock().of(bucket.since).lineages();
     for (topology, lineage) in lineages {
         if !core.read().needs_lineage(&topology, lineage) {
             continue;
         }
-        let objects = Vec::from_iter(lock(&core.bucket_files).objects(&topology, lineage, "").cloned());
+        let objects = Vec::from_iter(core.bucket_files.lock().objects(&topology, lineage, "").cloned());
         let mut present = on_masters(core, &topology).await?;
 
         // The newest epoch comes first, because its file hides older ones of the same name.
@@ -35,7 +34,7 @@ pub(super) async fn copy_and_forget(core: &Core, bucket: &Bucket, since: Revisio
             if is_cancelled() {
                 return Ok(());
             }
-            if lock(&core.bucket_files).contains(&object) && present.insert(object.name.clone()) {
+            if core.bucket_files.lock().contains(&object) && present.insert(object.name.clone()) {
                 copy(core, client, &object).await?;
             }
             copied.push(object);
@@ -43,7 +42,7 @@ pub(super) async fn copy_and_forget(core: &Core, bucket: &Bucket, since: Revisio
     }
 
     // An object that is put back after the removal would not be found.
-    if let Some(loss) = lock(&core.bucket_files).loss() {
+    if let Some(loss) = core.bucket_files.lock().loss() {
         let cause = format!("{loss}; put them back, or give them up with `squall masters bucket remove --force`");
         return Err(failed(client.url(), cause));
     }

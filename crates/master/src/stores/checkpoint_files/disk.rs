@@ -11,16 +11,17 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{FileRange, FileResult, ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{MAX_LARGE_FILE_BYTES, is_valid_name};
-use squall_types::{codes, lock};
+use squall_types::codes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -129,7 +130,7 @@ impl Disk {
 
     /// Sets the lineages whose files do not count towards the quota.
     pub(super) fn exempt(&self, lineages: BTreeSet<u64>) {
-        *self.0.exempt.lock().unwrap_or_else(PoisonError::into_inner) = lineages;
+        *self.0.exempt.lock() = lineages;
     }
 
     /// Returns `true` if the disk is too full to take files.
@@ -139,7 +140,7 @@ impl Disk {
 
     /// Describes a file whose deletion keeps failing, if there is one.
     pub(super) fn cleanup_error(&self) -> Option<String> {
-        let undeleted = lock(&self.0.undeleted);
+        let undeleted = self.0.undeleted.lock();
         let (path, file) = undeleted.iter().find(|(_, file)| file.attempts >= REPORTED_ATTEMPTS)?;
         Some(format!("{}: {}", path.display(), file.last_error))
     }
@@ -212,7 +213,7 @@ impl Folder {
     }
 
     fn with_index<T>(&self, work: impl FnOnce(&mut Index) -> T) -> io::Result<T> {
-        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.lock();
         match &mut *index {
             Some(index) => Ok(work(index)),
             None => Ok(work(index.insert(self.scan()?))),
@@ -248,7 +249,7 @@ impl Folder {
 
     /// Returns the bytes that count towards a topology's quota once a file is written, or 0 if that file is exempt.
     fn usage(&self, topology: &TopologyName, name: &str, size: u64) -> io::Result<u64> {
-        let exempt = lock(&self.exempt);
+        let exempt = self.exempt.lock();
         self.with_index(|index| index.get(topology).unwrap_or(&Files::default()).usage_with(name, size, &exempt))
     }
 
@@ -350,7 +351,7 @@ impl Folder {
                 return Err(error);
             }
 
-            lock(&self.undeleted).remove(&path);
+            self.undeleted.lock().remove(&path);
             self.with_index(|index| index.get_mut(topology).map(|files| files.remove(name)))?;
             self.journal.forget(&format!("{}/{name}", folder_name(topology)));
         }
@@ -358,7 +359,7 @@ impl Folder {
     }
 
     fn record_undeleted(&self, path: PathBuf, error: &io::Error) {
-        let mut undeleted = lock(&self.undeleted);
+        let mut undeleted = self.undeleted.lock();
         let attempts = undeleted.get(&path).map_or(1, |file| file.attempts.saturating_add(1));
         undeleted.insert(path, Undeleted { attempts, last_error: error.to_string() });
     }

@@ -15,10 +15,9 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use squall_types::lock;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size limit of a file in the journal.
@@ -64,7 +63,7 @@ impl Journal {
 
     /// Reads the journal, and rewrites its files that are missing or incomplete.
     pub(super) fn recover(&self) -> io::Result<()> {
-        let log = &mut *lock(&self.log);
+        let log = &mut *self.log.lock();
         let bytes = match fs::read(log.path()) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             bytes => bytes?,
@@ -96,15 +95,15 @@ impl Journal {
     /// sync the file itself.
     pub(super) fn put(&self, path: String, content: Vec<u8>) -> bool {
         let (stored, result) = sync_channel(1);
-        lock(&self.queue).push(Request { path, content, stored });
+        self.queue.lock().push(Request { path, content, stored });
 
         // The thread that gets the lock also commits the requests of those that wait for it.
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         if result.try_recv().is_ok() {
             return true;
         }
 
-        let requests = std::mem::take(&mut *lock(&self.queue));
+        let requests = std::mem::take(&mut *self.queue.lock());
         if let Err(error) = log.commit(requests) {
             tracing::debug!(%error, "cannot use the journal of checkpoint files");
         }
@@ -113,7 +112,7 @@ impl Journal {
 
     /// Records that a file is deleted. After a power cut or an error, it may reappear until it is deleted again.
     pub(super) fn forget(&self, path: &str) {
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         let Some(place) = log.live.remove(path) else { return };
 
         log.live_bytes -= place.len();

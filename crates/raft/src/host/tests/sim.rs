@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -37,7 +38,7 @@ impl StateMachine for HashMachine {
 
     fn apply(&mut self, index: Revision, command: &[u8]) -> Result<u64, Fatal> {
         self.sum = xxh3_64_with_seed(command, self.sum ^ index.get());
-        self.steps.lock().unwrap().push((index.get(), self.sum));
+        self.steps.lock().push((index.get(), self.sum));
         Ok(self.sum)
     }
 
@@ -48,7 +49,7 @@ impl StateMachine for HashMachine {
     fn restore(&mut self, index: Revision, bytes: &[u8]) -> Result<(), Fatal> {
         self.sum = u64::from_le_bytes(bytes.try_into().unwrap());
         if index.get() > 1 {
-            self.steps.lock().unwrap().push((index.get(), self.sum));
+            self.steps.lock().push((index.get(), self.sum));
         }
         Ok(())
     }
@@ -58,7 +59,7 @@ impl StateMachine for HashMachine {
         let membership =
             format!("{:?}", members.iter().map(|(it, member_role)| (it.id, member_role)).collect::<Vec<_>>());
         let sum = xxh3_64_with_seed(membership.as_bytes(), 0);
-        self.steps.lock().unwrap().push((u64::MAX / 2 + index.get(), sum));
+        self.steps.lock().push((u64::MAX / 2 + index.get(), sum));
     }
 }
 
@@ -308,7 +309,7 @@ impl Sim {
                 return Err(format!("{} went back", node.id));
             }
             (node.applied, node.commit) = (status.applied.get(), status.commit.get());
-            let steps = node.machine.steps.lock().unwrap();
+            let steps = node.machine.steps.lock();
             for &(index, sum) in &steps[node.seen..] {
                 if *self.observed.states.entry(index).or_insert(sum) != sum {
                     return Err(format!("{} has another state at {index}", node.id));

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 use squall_types::cluster::{ClusterId, RaftId};
 use squall_types::codes;
@@ -40,24 +41,24 @@ fn apply(bytes: &mut Vec<u8>, op: &Op) {
 
 impl Recorder {
     fn take(&self, op: Op) {
-        let mut file = self.0.lock().unwrap();
+        let mut file = self.0.lock();
         apply(&mut file.0, &op);
         file.1.push(op);
     }
 
     fn done(&self) -> usize {
-        self.0.lock().unwrap().1.len()
+        self.0.lock().1.len()
     }
 }
 
 impl StorageBackend for Recorder {
     fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.0.lock().unwrap().0.len() as u64)
+        Ok(self.0.lock().0.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let start = usize::try_from(offset).unwrap();
-        out.copy_from_slice(&self.0.lock().unwrap().0[start..start + out.len()]);
+        out.copy_from_slice(&self.0.lock().0[start..start + out.len()]);
         Ok(())
     }
 
@@ -107,10 +108,10 @@ fn recorded() -> (Vec<Op>, Vec<Contents>, Vec<usize>) {
     let (mut states, mut done) = (vec![Contents::default()], vec![recorder.done()]);
     for batch in batches() {
         disk.write(&batch).unwrap();
-        states.push(disk.read().unwrap());
+        states.push(disk.read());
         done.push(recorder.done());
     }
-    let ops = recorder.0.lock().unwrap().1.clone();
+    let ops = recorder.0.lock().1.clone();
     (ops, states, done)
 }
 
@@ -254,7 +255,7 @@ fn write_size_is_independent_of_snapshot_size() {
             let hard = HardState { term: 3, vote: 0, commit };
             disk.write(&Batch { hard: Some(hard), ..Batch::default() }).unwrap();
         }
-        let ops = recorder.0.lock().unwrap().1[before..].to_vec();
+        let ops = recorder.0.lock().1[before..].to_vec();
         let length = |op: &Op| if let Op::Write(_, data) = op { data.len() } else { 0 };
         ops.iter().map(length).sum::<usize>()
     };
@@ -268,7 +269,7 @@ fn the_old_snapshot_location_is_read_and_old_releases_reject_the_new_one() {
     let path = folder.path().join("log.redb");
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
     batches().iter().for_each(|batch| disk.write(batch).unwrap());
-    let states = disk.read().unwrap();
+    let states = disk.read();
     let snapshot = &states.log.as_ref().unwrap().snapshot;
     let transaction = disk.database().begin_write().unwrap();
     {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use squall_component::clock::Clock;
 use squall_component::inbox::{Bound, Inbox, Message, WakeReceiver};
 use squall_component::output::{AckOut, SharedRoutes};
@@ -14,7 +15,7 @@ use squall_engine::losses::LossNotice;
 use squall_engine::reach::Reach;
 use squall_types::cluster::{AssignmentVersion, Placement, Refusal, Revision, SlotId, SlotIncarnation, Step};
 use squall_types::topology::Checked;
-use squall_types::{Batch, KeyGroup, TaskId, lock};
+use squall_types::{Batch, KeyGroup, TaskId};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::unreached::Unreached;
@@ -230,33 +231,33 @@ impl Common {
 
     /// Sets the upgrade step in which local keyed state may be copied, or forbids copying with `None`.
     pub fn keep(&self, step: Option<Revision>) {
-        *lock(&self.keeps) = step;
+        *self.keeps.lock() = step;
     }
 
     /// Returns the upgrade step in which state may be copied.
     pub fn keeps(&self) -> Option<Revision> {
-        *lock(&self.keeps)
+        *self.keeps.lock()
     }
 
     /// Returns the current lanes.
     pub fn lanes(&self) -> Lanes {
-        self.lanes.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lanes.read().clone()
     }
 
     /// Returns the tasks that have left or are leaving each local lane. That lane sends nothing more for them.
     pub fn gone(&self) -> Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>> {
-        self.gone.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.gone.read().clone()
     }
 
     /// Records that tasks leave a lane permanently.
     pub fn go(&self, lane: LaneNumber, tasks: impl IntoIterator<Item = TaskId>) {
-        let mut gone = self.gone.write().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = self.gone.write();
         Arc::make_mut(&mut gone).entry(lane).or_default().extend(tasks);
     }
 
     /// Replaces the set of lanes.
     pub fn set_lanes(&self, lanes: Lanes) {
-        *self.lanes.write().unwrap_or_else(PoisonError::into_inner) = lanes;
+        *self.lanes.write() = lanes;
     }
 
     /// Counts undeliverable rows of a batch, and fails their roots, each with its error.
@@ -289,13 +290,13 @@ impl Common {
 
     /// Runs a query on the fence.
     pub fn ask<T>(&self, question: impl FnOnce(&Fence) -> T) -> T {
-        question(&lock(&self.fence))
+        question(&self.fence.lock())
     }
 
     /// Records a peer's hello. If the peer has no channel to this slot, the hello counts as a new connection.
     pub fn record_hello(&self, slot: &SlotId) {
-        if !lock(&self.inlets).open.values().any(|open| open.from == *slot) {
-            lock(&self.fence).parts_from(slot);
+        if !self.inlets.lock().open.values().any(|open| open.from == *slot) {
+            self.fence.lock().parts_from(slot);
         }
     }
 
@@ -309,12 +310,12 @@ impl Common {
 
     /// Locks the record of unreachable peers.
     pub fn unreached(&self) -> MutexGuard<'_, Unreached> {
-        lock(&self.unreached)
+        self.unreached.lock()
     }
 
     /// Updates the fence. Peers that were already admitted are then checked again.
     pub fn update_fence<T>(&self, update: impl FnOnce(&mut Fence) -> T) -> T {
-        let result = update(&mut lock(&self.fence));
+        let result = update(&mut self.fence.lock());
         self.fence_version.fetch_add(1, Ordering::AcqRel);
         self.fence_changed.notify_waiters();
         result
@@ -369,18 +370,18 @@ impl Common {
 
     /// Posts mail for the peer manager.
     pub fn post(&self, mail: impl FnOnce(&mut Mail)) {
-        mail(&mut lock(&self.mail));
+        mail(&mut self.mail.lock());
         self.arrived.notify_one();
     }
 
     /// Takes the mail.
     pub fn take_mail(&self) -> Mail {
-        std::mem::take(&mut lock(&self.mail))
+        std::mem::take(&mut self.mail.lock())
     }
 
     /// Returns `true` if a slot has an ack channel to this slot.
     pub fn has_ack_channel(&self, slot: &SlotId) -> bool {
-        lock(&self.inlets).open.values().any(|open| open.lane.is_none() && open.from == *slot)
+        self.inlets.lock().open.values().any(|open| open.lane.is_none() && open.from == *slot)
     }
 
     /// Records that a peer's ack channel has closed. Returns `true` if the channel was unused, which is the case if the
@@ -391,7 +392,7 @@ impl Common {
             let is_empty = placement.slots.get(slot).is_some_and(|peer| peer.executors.is_empty());
             (is_empty && placement.step() == Some(Step::Prepare)).then_some(placement.version)
         });
-        lock(&self.inlets).closed_acks.insert(slot.clone(), (incarnation, unused_at));
+        self.inlets.lock().closed_acks.insert(slot.clone(), (incarnation, unused_at));
         unused_at.is_some()
     }
 
@@ -401,7 +402,7 @@ impl Common {
     /// If the channel was unused when it closed, acks can have been lost only if the peer has since learnt a later
     /// assignment.
     pub fn closed_acks_may_be_lost(&self, from: &Hello) -> bool {
-        let closed = lock(&self.inlets).closed_acks.remove(&from.from);
+        let closed = self.inlets.lock().closed_acks.remove(&from.from);
         closed.is_some_and(|(incarnation, unused_at)| {
             incarnation == from.incarnation && unused_at.is_none_or(|version| version < from.version)
         })
@@ -414,12 +415,12 @@ impl Common {
 
     /// Records the switch of a migration whose lanes were created by the versions from `since` to `last`.
     pub fn record_switch(&self, since: AssignmentVersion, last: AssignmentVersion) {
-        *lock(&self.carried_out) = since..=last;
+        *self.carried_out.lock() = since..=last;
     }
 
     /// Returns `true` if the migration for which `version` created lanes has switched here.
     pub fn carried_out(&self, version: AssignmentVersion) -> bool {
-        lock(&self.carried_out).contains(&version)
+        self.carried_out.lock().contains(&version)
     }
 
     /// Records that a migration ended while this slot still had tasks that should have left.
@@ -459,7 +460,7 @@ impl Common {
     /// # Errors
     /// Fails if the lane is releasing tasks, and so accepts no new senders.
     pub fn opens(&self, lane: Option<LaneNumber>, from: &SlotId) -> Result<u64, Refusal> {
-        let mut inlets = lock(&self.inlets);
+        let mut inlets = self.inlets.lock();
         if lane.is_some_and(|lane| inlets.closing.contains(&lane)) {
             return Err(Refusal::NoSuchLane);
         }
@@ -471,38 +472,38 @@ impl Common {
 
     /// Removes a channel that has ended or is lost. Returns `true` if its lane needs an end marker after its last row.
     pub fn close_channel(&self, number: u64) -> bool {
-        let mut inlets = lock(&self.inlets);
+        let mut inlets = self.inlets.lock();
         let lane = inlets.open.remove(&number).and_then(|open| open.lane);
         lane.is_some_and(|lane| inlets.closing.contains(&lane))
     }
 
     /// Returns `true` if other slots have channels to this one.
     pub fn is_sent_to(&self) -> bool {
-        !lock(&self.inlets).open.is_empty()
+        !self.inlets.lock().open.is_empty()
     }
 
     /// Stops accepting channels to a lane that is releasing tasks, and returns its open ones.
     pub fn close_lane(&self, lane: LaneNumber) -> BTreeSet<u64> {
-        let mut inlets = lock(&self.inlets);
+        let mut inlets = self.inlets.lock();
         inlets.closing.insert(lane);
         inlets.open.iter().filter(|(_, open)| open.lane == Some(lane)).map(|(number, _)| *number).collect()
     }
 
     /// Returns `true` if a lane is releasing tasks.
     pub fn is_closing(&self, lane: LaneNumber) -> bool {
-        lock(&self.inlets).closing.contains(&lane)
+        self.inlets.lock().closing.contains(&lane)
     }
 
     /// Resets the closing lanes and the flushed channels, after a migration.
     pub fn reopen(&self) {
-        let mut inlets = lock(&self.inlets);
+        let mut inlets = self.inlets.lock();
         inlets.closing.clear();
         inlets.open.values_mut().for_each(|open| open.flushed = false);
     }
 
     /// Records that a peer's leaving lanes have sent their last message on the channel `number`.
     pub fn flushed(&self, number: u64) {
-        if let Some(open) = lock(&self.inlets).open.get_mut(&number) {
+        if let Some(open) = self.inlets.lock().open.get_mut(&number) {
             open.flushed = true;
         }
         self.arrived.notify_one();
@@ -510,26 +511,26 @@ impl Common {
 
     /// Returns `true` if the lanes that leave `slot` have sent their last message to `lane`.
     pub fn has_flushed(&self, slot: &SlotId, lane: LaneNumber) -> bool {
-        let inlets = lock(&self.inlets);
+        let inlets = self.inlets.lock();
         let mut of = inlets.open.values().filter(|open| open.lane == Some(lane) && open.from == *slot).peekable();
         of.peek().is_some() && of.all(|open| open.flushed)
     }
 
     /// Returns `true` if the lanes that leave the selected slots have sent their last messages.
     pub fn all_flushed(&self, leave: impl Fn(&SlotId) -> bool) -> bool {
-        lock(&self.inlets).open.values().all(|open| open.flushed || !leave(&open.from))
+        self.inlets.lock().open.values().all(|open| open.flushed || !leave(&open.from))
     }
 
     /// Replaces the list of queues that hold messages for peers.
     pub fn set_outlets(&self, outlets: Vec<Arc<dyn AnyInbox>>) {
-        *lock(&self.outlets) = outlets;
+        *self.outlets.lock() = outlets;
     }
 
     /// Returns a counter that changes with every message sent or received, or `None` if any message is waiting to be
     /// sent.
     pub fn rest(&self) -> Option<u64> {
         let mut moved = 0u64;
-        for outlet in &*lock(&self.outlets) {
+        for outlet in &*self.outlets.lock() {
             let rest = outlet.rest();
             if !rest.idle {
                 return None;
@@ -542,7 +543,7 @@ impl Common {
 
     /// Releases all lanes that wait for a peer, because this slot is ending.
     pub fn close(&self) {
-        lock(&self.outlets).iter().for_each(|outlet| outlet.close());
+        self.outlets.lock().iter().for_each(|outlet| outlet.close());
         self.shared_routes.now().nowhere.close();
         self.fence_version.fetch_add(1, Ordering::AcqRel);
         self.fence_changed.notify_waiters();

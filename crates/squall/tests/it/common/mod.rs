@@ -1,9 +1,10 @@
 //! Test components built from closures, and helpers that run a topology to completion.
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use squall::metrics::Snapshot;
 use squall::{
     Bolt, BoltContext, Collector, Declarer, DeliveryStats, FailureKind, Next, Options, Result, Slot, Spout,
@@ -46,15 +47,15 @@ impl<T: Clone> Log<T> {
     }
 
     pub fn push(&self, item: T) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(item);
+        self.0.lock().push(item);
     }
 
     pub fn all(&self) -> Vec<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     pub fn len(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.lock().len()
     }
 
     pub fn sorted(&self) -> Vec<T>
@@ -227,7 +228,7 @@ impl Fates {
     }
 
     pub fn wake(&self) {
-        let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let waker = self.waker.lock().clone();
         waker.expect("the spout is open").wake();
     }
 }
@@ -250,7 +251,7 @@ where
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
-        *self.fates.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(context.waker());
+        *self.fates.waker.lock() = Some(context.waker());
         Ok(())
     }
 

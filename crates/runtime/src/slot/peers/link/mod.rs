@@ -1,8 +1,9 @@
 //! Dials a peer and runs the tasks that send it rows, acks and state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use squall_component::inbox::{Inbox, Message};
 use squall_component::output::{AckBatch, Feedback as _};
 use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation};
@@ -38,12 +39,12 @@ impl ForSpouts {
 
     /// Queues a notice behind all current acks.
     pub fn push_notice(&self, notice: SpoutNotice) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.notices.lock().push(notice);
         self.acks.notify();
     }
 
     fn take_notices(&self) -> Vec<SpoutNotice> {
-        std::mem::take(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.notices.lock())
     }
 }
 
@@ -90,17 +91,17 @@ pub struct ForState {
 impl ForState {
     /// Queues a part of a task's state.
     pub fn push(&self, handed: Handed) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(handed);
+        self.waiting.lock().push_back(handed);
         self.wake.notify_one();
     }
 
     /// Clears the queue, before all state is sent again.
     pub fn clear(&self) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.waiting.lock().clear();
     }
 
     fn pop(&self) -> Option<Handed> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.waiting.lock().pop_front()
     }
 }
 
