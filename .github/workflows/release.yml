@@ -31,7 +31,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       # OpenSSL's build needs Perl's core modules. rustup takes the version from rust-toolchain.toml.
       - name: Install the build tools
         run: |

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.cache import BYTEWAX, Cache
 
-SCIKIT_LEARN = ["numpy==2.4.6", "scikit-learn==1.9.1"]
+SCIKIT_LEARN = ["numpy==2.6.0", "scikit-learn==1.10.0"]
 KAFKA = ["confluent-kafka==2.16.2"]
 PACKAGES = {
     "commit_latency": KAFKA,

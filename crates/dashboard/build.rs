@@ -40,7 +40,7 @@ fn build() -> io::Result<()> {
         "" => bundle(&work, &assets).or_else(|error| {
             let warning = format!(
                 "building without the dashboard's web UI: {error}\n\
-                 to add it, install Node.js 20 or later with npm, and build again with {MODE}=required"
+                 to add it, install Node.js 26 or later with npm, and build again with {MODE}=required"
             );
             warning.lines().for_each(|line| println!("cargo::warning={line}"));
             write_fallback(&assets)

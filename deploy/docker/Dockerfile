@@ -7,9 +7,9 @@
 # on Debian 12 or an older system, or link them statically.
 ARG BASE=debian:bookworm-slim
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # Node.js bundles the dashboard, and is not in the final image. Debian 12 has only version 18.
-COPY --from=node:20-bookworm-slim /usr/local /opt/node
+COPY --from=node:26-bookworm-slim /usr/local /opt/node
 ENV PATH=/opt/node/bin:$PATH SQUALL_UI=required
 WORKDIR /src
 COPY . .

@@ -1,6 +1,6 @@
 # /// script
-# requires-python = ">=3.10"
-# dependencies = ["scikit-learn==1.7.2"]
+# requires-python = ">=3.12"
+# dependencies = ["scikit-learn==1.10.0"]
 # ///
 """Scores card payments with a scikit-learn model. Run this file to train the model on synthetic payments."""
 

@@ -47,7 +47,7 @@ fn one(seed: u64, trace: bool, plant: Bug) -> ExitCode {
     // Report the first panic and exit. Unwinding would cause further panics in destructors, and abort without a
     // message.
     std::panic::set_hook(Box::new(move |panic| {
-        seeds::print(&seeds::aborted(seed, &panic.to_string()));
+        _ = seeds::print(&seeds::aborted(seed, &panic.to_string()));
         #[expect(clippy::exit, reason = "unwinding would panic again in other tasks and hide the report")]
         std::process::exit(1);
     }));

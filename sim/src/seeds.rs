@@ -91,7 +91,7 @@ fn run(seeds: &[u64], bug: Bug) -> io::Result<Vec<Report>> {
         threads.into_iter().try_for_each(|thread| thread.join().expect("no thread panics"))
     })?;
 
-    Ok(reports.into_inner().expect("no thread panics").into_values().collect())
+    Ok(reports.into_inner().into_values().collect())
 }
 
 fn run_process(seed: u64, bug: Bug) -> io::Result<Report> {

@@ -86,7 +86,7 @@ pub enum Error {
     #[error("systemd-analyze is needed to check the units; install systemd, or pass --skip deploy")]
     NoSystemd,
     /// The dashboard's checks and browser tests cannot run.
-    #[error("the dashboard's checks and tests need Node.js 20 or later, with npm; install it and run them again")]
+    #[error("the dashboard's checks and tests need Node.js 26 or later, with npm; install it and run them again")]
     NoNode,
 }
 

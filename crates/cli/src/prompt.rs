@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Read as _};
 
+use squall_types::strip_bom;
 use termion::input::TermRead as _;
 use termion::raw::IntoRawMode as _;
 
@@ -18,7 +19,7 @@ pub fn read_secret(label: &str) -> Result<String, CliError> {
     let read = if io::stdin().is_terminal() { ask(label) } else { io::read_to_string(io::stdin().take(MAX_BYTES)) };
     let text = read.map_err(|source| CliError::File { what: "read", path: "standard input".into(), source })?;
 
-    let text = text.trim_start_matches('\u{feff}');
+    let text = strip_bom(&text);
     Ok(text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text).to_owned())
 }
 

@@ -84,7 +84,7 @@ fn read_system() -> (Timestamp, i64) {
 /// Records a reading of the offset, and returns the highest so far.
 fn record(highest: &AtomicI64, offset: i64) -> i64 {
     let raise = |known: i64| (offset >= known.saturating_add(MIN_STEP_MICROS)).then_some(offset);
-    highest.fetch_update(Ordering::Relaxed, Ordering::Relaxed, raise).map_or_else(|known| known, |_| offset)
+    highest.try_update(Ordering::Relaxed, Ordering::Relaxed, raise).map_or_else(|known| known, |_| offset)
 }
 
 /// Converts a duration to nanoseconds, saturating.

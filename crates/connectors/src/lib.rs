@@ -12,6 +12,15 @@ pub mod bluesky;
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod broker;
 #[cfg(any(
+    feature = "kafka",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis",
+    feature = "sse",
+    feature = "websocket"
+))]
+mod chunk;
+#[cfg(any(
     feature = "http",
     feature = "kafka",
     feature = "mysql",
@@ -44,15 +53,6 @@ mod loss;
     allow(dead_code, reason = "S3 uses only `Marker`")
 )]
 mod marker;
-#[cfg(any(
-    feature = "kafka",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "redis",
-    feature = "sse",
-    feature = "websocket"
-))]
-mod message_buffer;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
 #[cfg(feature = "mysql")]

@@ -12,6 +12,7 @@ pub mod config;
 mod connector;
 mod digest;
 mod dns;
+mod file;
 mod handshake;
 pub mod http;
 mod machine;
@@ -25,6 +26,7 @@ mod sealing;
 
 pub use connector::Connector;
 pub use digest::Sha256;
+pub use file::replace_file;
 pub use handshake::{ClientConnection, accept_connections};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine, Network, Random};
 pub use memory::private_memory;

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use squall_types::strip_bom;
 
 use crate::digest::Sha256;
 
@@ -20,7 +21,7 @@ impl SealingKey {
 
     /// Parses the contents of a key file. Ignores surrounding white space and a byte order mark.
     pub fn parse(text: &str) -> Option<Self> {
-        let encoded = text.trim_start_matches('\u{feff}').trim().strip_prefix(PREFIX)?;
+        let encoded = strip_bom(text).trim().strip_prefix(PREFIX)?;
         URL_SAFE_NO_PAD.decode(encoded).ok()?.try_into().ok().map(Self)
     }
 

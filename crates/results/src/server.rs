@@ -50,7 +50,7 @@ impl Server {
 
     /// Follows the feed, and serves PostgreSQL's protocol if there is a listener for it.
     pub async fn run(self, postgres: Option<(TcpListener, certs::Server)>) -> Infallible {
-        let Some((listener, tls)) = postgres else { return self.loaders.run().await };
+        let Some((listener, tls)) = postgres else { self.loaders.run().await };
 
         tokio::select! {
             never = self.loaders.run() => never,

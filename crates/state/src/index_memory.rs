@@ -25,7 +25,7 @@ impl IndexMemory {
         let pool = &self.0.pool;
         let add = |taken: usize| taken.checked_add(bytes).filter(|total| *total <= pool.index_bytes());
 
-        let fits = pool.indexed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        let fits = pool.indexed.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         if fits {
             self.0.grow(bytes);
         }

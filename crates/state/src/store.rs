@@ -315,7 +315,7 @@ impl Store {
         self.save_timers()?;
         self.queues.iter_mut().for_each(|queue| queue.reset_group(group));
         let mut keys = Vec::new();
-        self.scan_group(group, |key, _| keys.push(Key::from_slice_copy(key)))?;
+        self.scan_group(group, |key, _| keys.push(Key::from(key)))?;
         keys.iter().try_for_each(|key| self.tree.put(key, None, -i64::from(is_counted(key))))?;
         while !bytes.is_empty() {
             let entry = read_slice(&mut bytes).filter(|key| group_of(key) == group).zip(read_slice(&mut bytes));

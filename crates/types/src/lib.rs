@@ -10,6 +10,7 @@
 mod backoff;
 mod batch;
 mod bidi;
+mod bom;
 mod calendar;
 mod case;
 #[doc(hidden)]
@@ -35,6 +36,7 @@ mod value;
 pub use backoff::Backoff;
 pub use batch::{Anchor, Batch, Behind, Mark, Route};
 pub use bidi::{escape_bidi, is_bidi_control};
+pub use bom::{BOM, strip_bom, strip_bom_bytes};
 pub use case::eq_ignore_case;
 pub use column::{Column, DataType, ItemType, NestedType, Shape, TypeError};
 pub use error::{Code, NotACode, Retry};

@@ -3,8 +3,7 @@
 //! A restarted slot reuses its certificate, so its peers accept it even if no master can distribute a new fingerprint.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -111,12 +110,7 @@ fn read(path: &Path) -> Option<StoredCredential> {
 
 /// Writes the file atomically, readable only by the worker's user.
 fn write(path: &Path, stored: &StoredCredential) -> io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let new = path.with_extension("new");
-    let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
-    file.write_all(&serde_json::to_vec(stored)?)?;
-    file.sync_all()?;
-    std::fs::rename(new, path)
+    squall_daemon::replace_file(path, &serde_json::to_vec(stored)?)
 }
 
 #[cfg(test)]

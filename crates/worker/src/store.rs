@@ -1,12 +1,12 @@
 //! Locks the worker's data directory, and reads and writes the persisted state in it.
 
 use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
-use squall_daemon::Sha256;
+use squall_daemon::{Sha256, replace_file};
 
 use crate::core::PersistedState;
 use crate::error::WorkerError;
@@ -131,11 +131,7 @@ impl Store {
 
     /// Replaces the persisted state atomically.
     pub(crate) fn write(&self, state: &PersistedState) -> io::Result<()> {
-        let (path, new) = (self.file(), self.folder.join("memory.new"));
-        let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
-        file.write_all(encode(state).as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(new, path)?;
+        replace_file(&self.file(), encode(state).as_bytes())?;
         File::open(&self.folder)?.sync_all()
     }
 }

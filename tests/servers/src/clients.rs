@@ -9,7 +9,7 @@ use crate::install::{java_compiler, lock, maven_install, npm_install, pip_instal
 /// # Panics
 /// If the library cannot be installed.
 pub fn python_with_psycopg() -> Command {
-    let packages = pip_install_with_dependencies("psycopg-3.2.10", &["psycopg[binary]==3.2.10"]);
+    let packages = pip_install_with_dependencies("psycopg-3.3.11", &["psycopg[binary]==3.3.11"]);
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", packages);
     python

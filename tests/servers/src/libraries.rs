@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use crate::install::{pip_install, storm_multilang};
 
-const PYSTORM: [(&str, &str); 3] = [("pystorm", "3.1.4"), SIX, ("simplejson", "3.20.1")];
-const PANDAS: [(&str, &str); 5] =
-    [("pandas", "2.3.3"), ("numpy", "2.2.6"), ("python_dateutil", "2.9.0.post0"), ("pytz", "2025.2"), SIX];
-const SIX: (&str, &str) = ("six", "1.17.0");
+const PYSTORM: [(&str, &str); 3] = [("pystorm", "3.1.4"), ("six", "1.17.0"), ("simplejson", "4.3.0")];
+const PANDAS: [(&str, &str); 3] = [("pandas", "3.1.2"), ("numpy", "2.6.0"), ("python_dateutil", "4.0.0")];
 
 /// Installs packages from PyPI if needed, and returns their folders.
 fn install(packages: &[(&str, &str)]) -> Vec<String> {

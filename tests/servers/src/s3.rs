@@ -124,6 +124,7 @@ impl S3 {
     /// Returns a client of the bucket.
     pub fn client(&self) -> AmazonS3 {
         // This fails only if a provider is installed already.
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let options = ClientOptions::new().with_allow_http(true).with_no_system_certificates(true);
         let builder = AmazonS3Builder::new().with_client_options(options).with_endpoint(self.endpoint());

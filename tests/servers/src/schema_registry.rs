@@ -102,6 +102,7 @@ impl Drop for SchemaRegistry {
 fn tls_config(certificates: &Certificates) -> Arc<ServerConfig> {
     let certificate = CertificateDer::from_pem_file(&certificates.server).expect("read the certificate");
     let key = PrivateKeyDer::from_pem_file(&certificates.server).expect("read the key");
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("choose TLS versions");
     Arc::new(builder.with_no_client_auth().with_single_cert(vec![certificate], key).expect("use the certificate"))

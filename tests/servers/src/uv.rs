@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::install::{cache, pip_install};
 
-const VERSION: &str = "0.13.15";
+const VERSION: &str = "0.14.1";
 
 /// Puts `uv` on the command's `PATH`, and keeps its downloads with the other tools. Installs it from PyPI if needed.
 ///

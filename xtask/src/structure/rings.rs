@@ -113,7 +113,7 @@ const RUNNERS: [&str; 2] = ["squall-runtime", "squall-host"];
 const BARRED: [(&str, &str); 2] = [("squall-engine", "squall-proto"), ("squall-control", "squall-proto")];
 
 /// Crates that do I/O, read the clock or generate random numbers. Each name also covers `name-…`.
-const IMPURE: [&str; 19] = [
+const IMPURE: [&str; 18] = [
     "async-std",
     "chrono",
     "crossbeam",
@@ -122,7 +122,6 @@ const IMPURE: [&str; 19] = [
     "hyper",
     "jiff",
     "mio",
-    "parking_lot",
     "rand",
     "rand_core",
     "rayon",

@@ -89,7 +89,7 @@ fn scaling(topologies: &[v1::Scaling], wide: bool) -> String {
 pub async fn run(args: &StatusArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let status = ask(session).await?;
     let found = v1::Health::try_from(status.health);
-    session.show(&Status(status))?;
+    _ = session.show(&Status(status))?;
     Ok(match found {
         Ok(v1::Health::Amber) if args.check => Exit::Amber.into(),
         Ok(v1::Health::Red) if args.check => Exit::Red.into(),

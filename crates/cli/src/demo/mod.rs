@@ -19,7 +19,7 @@ use crate::error::{CliError, DemoError};
 pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     // Check the connection first, because the source would retry forever and show an empty ranking meanwhile.
     if let Some(url) = args.live_url().filter(|_| !args.describe) {
-        client::on_runtime(async {
+        _ = client::on_runtime(async {
             live_options(url).probe().await.map_err(|cause| DemoError::Live(std::io::Error::other(cause)))?;
             Ok(ExitCode::SUCCESS)
         })?;

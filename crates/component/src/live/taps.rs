@@ -62,7 +62,7 @@ impl Taps {
         let open = self.open.read();
         for sampler in open.iter().filter(|sampler| sampler.stream == stream) {
             let spend = |credit: u32| (credit > 0).then(|| credit.saturating_sub(count));
-            let granted = sampler.credit.fetch_update(Relaxed, Relaxed, spend).unwrap_or(0).min(count) as usize;
+            let granted = sampler.credit.try_update(Relaxed, Relaxed, spend).unwrap_or(0).min(count) as usize;
             let mut kept = 0;
             if granted > 0 {
                 let mut buffer = sampler.buffer.lock();
@@ -120,7 +120,7 @@ impl OpenTap {
         let earned = self.fraction + f64::from(self.rate) * elapsed.as_secs_f64();
         self.fraction = earned.fract();
         let grant = |credit: u32| Some(credit.saturating_add(earned as u32).min(self.rate));
-        let _ = self.sampler.credit.fetch_update(Relaxed, Relaxed, grant);
+        let _ = self.sampler.credit.try_update(Relaxed, Relaxed, grant);
         (buffer.samples, self.sampler.skipped.swap(0, Relaxed))
     }
 }

@@ -162,6 +162,7 @@ fn invalid(cause: &dyn std::fmt::Display) -> StoreError {
 /// Builds the HTTP client. The PEM bundle `authorities` replaces the system's, unless instance credentials need those.
 pub(super) fn transport(settings: &S3Store, authorities: Option<&[u8]>) -> Result<Transport, StoreError> {
     // This fails only if the program has installed a provider already.
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let is_plain = settings.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
     let trusted = reqwest::Certificate::from_pem_bundle(authorities.unwrap_or_default()).map_err(|it| invalid(&it))?;

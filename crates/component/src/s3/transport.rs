@@ -153,6 +153,7 @@ mod tests {
 
     /// Sends `upload` to a server that runs `serve`, and returns the length of the response.
     async fn exchange<F: Future>(upload: Vec<u8>, serve: impl FnOnce(TcpStream) -> F) -> Result<usize, HttpError> {
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

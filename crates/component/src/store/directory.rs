@@ -8,12 +8,12 @@
 //! checkpoint file, so the folder of those files is synced once, before a cell is written.
 
 use std::fmt::Write as _;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -30,6 +30,8 @@ const PREFIX: &[u8] = b"SQCL\x01\x00";
 const MAX_NAME: usize = 160;
 /// The folder of checkpoint files. It is created by the first write.
 const FILES: &str = "checkpoints";
+/// The start of the name of a temporary file.
+const UNFINISHED_PREFIX: &str = "unfinished.";
 /// The cell with the name of the topology that uses the directory.
 const NAME_KEY: &str = "topology/name";
 /// An empty cell that exists if the directory was created for a run with checkpoints.
@@ -46,8 +48,6 @@ struct Directory {
     path: PathBuf,
     /// The locked file. The mutex makes swaps atomic within the process.
     lock: Mutex<File>,
-    /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
-    writes: AtomicU64,
 }
 
 impl Directory {
@@ -67,9 +67,7 @@ impl Directory {
 
     fn put_file(&self, file: &Path, pieces: &[Bytes]) -> io::Result<()> {
         self.create_files_folder()?;
-        let temporary = file.with_extension(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
-        // A full disk must not stay full because of the failed write.
-        replace(file, &temporary, pieces).inspect_err(|_| drop(fs::remove_file(&temporary)))
+        replace(file, pieces)
     }
 
     fn link_file(&self, file: &Path, original: &Path) -> io::Result<()> {
@@ -131,7 +129,18 @@ fn delete_unfinished(directory: &Path) -> io::Result<()> {
     let is_unfinished = |name: &&String| {
         name.strip_suffix(".tmp").and_then(|rest| rest.split_once('.')).is_some_and(|(name, _)| is_valid_name(name))
     };
-    list(directory)?.iter().filter(is_unfinished).try_for_each(|name| fs::remove_file(directory.join(FILES).join(name)))
+    for name in list(directory)?.iter().filter(is_unfinished) {
+        fs::remove_file(directory.join(FILES).join(name))?;
+    }
+
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(UNFINISHED_PREFIX) && name.ends_with(".tmp"))
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 impl DirectoryStore {
@@ -160,7 +169,7 @@ impl DirectoryStore {
                     );
                     return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_DAMAGED));
                 }
-                Ok(Self(Arc::new(Directory { path, lock: Mutex::new(lock), writes: AtomicU64::new(0) })))
+                Ok(Self(Arc::new(Directory { path, lock: Mutex::new(lock) })))
             }
             Err(TryLockError::Error(error)) => Err(failed(error)),
             Err(TryLockError::WouldBlock) => Err(StoreError::permanent(format!(
@@ -178,7 +187,7 @@ impl DirectoryStore {
     pub fn observe(path: impl Into<PathBuf>) -> Result<Self, StoreError> {
         let path = path.into();
         let unlocked = File::open(&path).map_err(|error| failed("open", &path, &error))?;
-        Ok(Self(Arc::new(Directory { path, lock: Mutex::new(unlocked), writes: AtomicU64::new(0) })))
+        Ok(Self(Arc::new(Directory { path, lock: Mutex::new(unlocked) })))
     }
 
     /// Records that the directory belongs to the topology with this name, if it has no such record yet.
@@ -398,23 +407,28 @@ fn read(file: &Path) -> Result<Option<Cell>, StoreError> {
 const UNCACHED_BYTES: usize = 256 << 10;
 
 fn write_cell(directory: &Path, file: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let written = replace(file, &file.with_extension("tmp"), &[bytes]).and_then(|()| sync(directory));
+    let written = replace(file, &[bytes]).and_then(|()| sync(directory));
     written.map_err(|error| failed("write", file, &error))
 }
 
 /// Replaces a file atomically. The change is durable once its directory is synced.
-fn replace(file: &Path, temporary: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
-    let mut out = File::create(temporary)?;
+fn replace(file: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    let mut out = tempfile::Builder::new()
+        .prefix(UNFINISHED_PREFIX)
+        .suffix(".tmp")
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(file.with_file_name(""))?;
     for piece in pieces {
         out.write_all(piece.as_ref())?;
     }
-    out.sync_all()?;
+    out.as_file().sync_all()?;
     // Large files are rarely read again. Freeing their pages lets the next write reuse them, and keeps input cached.
     #[cfg(target_os = "linux")]
     if pieces.iter().map(|piece| piece.as_ref().len()).sum::<usize>() >= UNCACHED_BYTES {
-        let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(out.as_file(), 0, None, rustix::fs::Advice::DontNeed);
     }
-    fs::rename(temporary, file)
+    out.persist(file)?;
+    Ok(())
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

@@ -3,17 +3,17 @@
 //! A source implements [`Session`] and a sink implements [`Publisher`]. This module adds decoding, acknowledgements,
 //! back-pressure, reconnection and health reports.
 
-mod chunk;
 mod message;
+mod messages;
 mod reader;
 mod sink;
 mod source;
 mod watch;
 
-pub(crate) use chunk::{Chunk, Columns};
 #[cfg(feature = "redis")]
 pub(crate) use message::find_columns;
 pub(crate) use message::{Destination, Payload};
+pub(crate) use messages::{Chunk, Columns};
 pub(crate) use reader::{Backlog, IDLE, Session, Task};
 pub(crate) use sink::{Delivery, Outcome, Publisher, add_sink};
 pub(crate) use source::add_source;

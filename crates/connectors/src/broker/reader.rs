@@ -23,7 +23,7 @@ use squall_types::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::chunk::Layout;
+use super::messages::Layout;
 use super::{Chunk, Watch};
 use crate::OnLoss;
 use crate::loss::Losses;

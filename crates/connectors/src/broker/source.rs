@@ -15,7 +15,7 @@ use squall_formats::Pushdown;
 use squall_formats::pool::{self, Jobs, Results};
 use tokio::sync::watch;
 
-use super::chunk::Layout;
+use super::messages::Layout;
 use super::reader::{Control, Event, Position, Reader, Shared};
 use super::{Columns, Session, Task, Watch};
 use crate::connector::OptionError;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use squall::store::{Store, Swap};
 use squall::{Logger, SinkError};
+use squall_types::strip_bom_bytes;
 
 use super::identity::parent;
 use super::output::{Output, io_error, sync_parent};
@@ -161,7 +162,7 @@ impl SingleFile<'_> {
         let Some(expected) = self.header.strip_suffix(b"\n").filter(|_| output.length > 0) else { return Ok(()) };
         let mut start = vec![0; output.length.min(expected.len() as u64 + 4) as usize];
         output.file.read_exact_at(&mut start, 0).map_err(|error| io_error(self.path, &error))?;
-        match start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start).strip_prefix(expected) {
+        match strip_bom_bytes(&start).strip_prefix(expected) {
             Some([] | [b'\n' | b'\r', ..]) => Ok(()),
             _ => {
                 let cause = format!("does not start with the header {:?}", String::from_utf8_lossy(expected));

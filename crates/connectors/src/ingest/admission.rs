@@ -9,6 +9,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_ENCODING, ORIGIN};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use squall_formats::Size;
+use squall_types::strip_bom_bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
@@ -83,7 +84,7 @@ impl Admission {
             self.grow(&mut permit, body.len())?;
         }
         // The reader would decompress anything that starts like an archive, without a limit.
-        let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body).trim_ascii_start();
+        let text = strip_bom_bytes(&body).trim_ascii_start();
         if !matches!(text.first(), Some(b'{' | b'[')) {
             let reason = "the body must be a JSON object, an array of objects or JSON lines; \
                           for gzip, set Content-Encoding";

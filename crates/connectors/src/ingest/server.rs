@@ -42,6 +42,7 @@ const SHUTDOWN: Duration = Duration::from_secs(1);
 /// Reads the certificate and its key.
 pub(super) fn acceptor(ServerTls { cert_file, key_file }: &ServerTls) -> Result<TlsAcceptor, String> {
     let (chain, key) = (pem::read_certificates("cert_file", cert_file)?, pem::read_key("key_file", key_file)?);
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

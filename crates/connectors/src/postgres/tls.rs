@@ -56,6 +56,7 @@ impl TlsSettings {
             Some(path) => read_certificates("sslrootcert", path)?,
             None => Vec::new(),
         };
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Arc::new(Verifier { verify: self.verify, roots, listed, algorithms });

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use squall_types::strip_bom_bytes;
+
 use super::sequence::Sequence;
 
-const BOM: &[u8] = "\u{feff}".as_bytes();
 /// A longer ID is ignored, because it must fit in a request header and in the saved position.
 const MAX_ID: usize = 4 << 10;
 /// The room in a line for a byte order mark and a field's name.
@@ -69,7 +70,7 @@ impl Parser {
 
     fn field(&mut self, line: &[u8], emit: &mut impl FnMut(Event<'_>)) {
         let is_first = !std::mem::replace(&mut self.has_lines, true);
-        let line = line.strip_prefix(BOM).filter(|_| is_first).unwrap_or(line);
+        let line = if is_first { strip_bom_bytes(line) } else { line };
         if line.is_empty() {
             return self.dispatch(emit);
         }

@@ -3,7 +3,6 @@
 //! Each source is one task with one split. Its thread keeps a connection open, and copies messages into chunks for the
 //! decoding pool.
 
-mod chunk;
 mod connect;
 mod reader;
 #[cfg(feature = "websocket")]
@@ -14,15 +13,31 @@ use std::time::Duration;
 use squall::{Column, Discovery, Next, Source, SourceCollector, Split, SplitHandle, SpoutContext, Timestamp};
 use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
-pub(crate) use self::chunk::Chunk;
 pub use self::connect::ConnectionOptions;
 pub(crate) use self::connect::{Schemes, Target, no_answer};
 use self::reader::Reader;
+use crate::chunk::Message;
 use crate::connector::OptionError;
 use crate::file::feed::{Feed, Sender};
 use crate::file::option_error;
 use crate::io_thread::IoThread;
 use crate::outage::Fault;
+
+/// Consecutive messages of a stream.
+pub(crate) type Chunk = crate::chunk::Chunk<()>;
+
+impl Chunk {
+    pub fn push(&mut self, message: &[u8]) {
+        let value = Some(self.copy(message));
+        self.add(Message { origin: (), value, key: None, appended_at: None, invalid: None });
+    }
+
+    /// Appends a message that was discarded because of its size. It is rejected.
+    pub fn push_oversized(&mut self) {
+        let invalid = Some("the message is larger than `max_record_size`; raise that option to read such messages");
+        self.add(Message { origin: (), value: Some(0..0), key: None, appended_at: None, invalid });
+    }
+}
 
 /// The client side of a streaming protocol.
 pub(crate) trait Protocol: Clone + Send + 'static {

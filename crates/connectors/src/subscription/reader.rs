@@ -9,10 +9,12 @@ use squall_types::Backoff;
 use tokio::time::timeout;
 
 use super::{Chunk, Protocol};
+use crate::chunk::Keys;
 use crate::file::feed::{Event, Sender};
 use crate::outage::Fault;
 use crate::reconnect::reconnect;
 
+const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// The time for which a message waits for others to share its batch.
 const LINGER: Duration = Duration::from_millis(2);
 /// A connection without a message for this long counts as caught up.
@@ -107,7 +109,7 @@ impl<P: Protocol> Reader<P> {
 
     /// Reads until there is a message. Heartbeats do not count.
     async fn read_message(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
-        while chunk.len() == 0 {
+        while chunk.messages().is_empty() {
             self.read(connection, chunk).await?;
         }
         Ok(())
@@ -125,7 +127,7 @@ impl<P: Protocol> Reader<P> {
     }
 
     async fn fill(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
-        while !chunk.is_full() {
+        while !chunk.is_full(MAX_CHUNK_BYTES) {
             self.read(connection, chunk).await?;
         }
         Ok(())
@@ -133,7 +135,7 @@ impl<P: Protocol> Reader<P> {
 
     /// Blocks the thread while the task is behind, so that TCP slows the server down.
     fn submit(&mut self, chunk: Chunk) -> Result<(), Closed> {
-        let (split, before, count) = (self.split, self.messages, chunk.len() as u64);
+        let (split, before, count) = (self.split, self.messages, chunk.messages().len() as u64);
         if count == 0 {
             return Ok(());
         }
@@ -142,9 +144,16 @@ impl<P: Protocol> Reader<P> {
         }
 
         self.messages += count;
-        let mut decoder = self.sender.decoder.for_messages(0, chunk.len(), |index| chunk.message(index));
-        let (position, memory) = (self.position.clone(), chunk.memory(&decoder));
-        let job = move || Event::Batch(split, position, chunk.decode(&mut decoder, before));
+        let mut decoder = chunk.decoder(&self.sender.decoder, 0);
+        let values = (0..chunk.messages().len()).filter_map(|index| chunk.value(index));
+        let trees: usize = values.map(|value| decoder.json_memory(value)).sum();
+        let memory = chunk.memory(decoder.width() + 1) + trees;
+
+        let position = self.position.clone();
+        let job = move || {
+            let number = |index: usize| format!("message {}", before + 1 + index as u64);
+            Event::Batch(split, position, chunk.decode(&mut decoder, Keys::default(), number, |(), _| {}))
+        };
         self.sender.submit(memory, job).then_some(()).ok_or(Closed)
     }
 

@@ -31,6 +31,7 @@ pub(crate) fn config(
     (cert_option, cert): Named<'_>,
     (key_option, key): Named<'_>,
 ) -> Result<ClientConfig, String> {
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = verify(builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?);
     let Some((cert, key)) = cert.zip(key) else { return Ok(builder.with_no_client_auth()) };

@@ -13,6 +13,7 @@ use squall::Secret;
 /// Chooses the cryptography for libraries that build their own configuration.
 pub(crate) fn install_provider() {
     // This fails only if the process has already chosen a provider.
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 

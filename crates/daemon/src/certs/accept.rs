@@ -64,6 +64,7 @@ impl Server {
 
     /// Creates an acceptor for TLS. A client certificate is optional, but must be signed by the cluster's CA.
     pub fn with_certificate(material: &Material, time: Arc<dyn TimeProvider>) -> Self {
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(material.roots.clone());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())

@@ -68,6 +68,7 @@ impl Client {
 
     /// Creates a client that trusts any server. Use it only to fetch public data whose hash is known.
     pub fn unverified() -> Self {
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
@@ -133,6 +134,7 @@ fn builder(
     time: Arc<dyn TimeProvider>,
     expected: Expected,
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()

@@ -293,6 +293,7 @@ fn verify(
 ) -> Result<(), rustls::Error> {
     let mut roots = RootCertStore::empty();
     authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;

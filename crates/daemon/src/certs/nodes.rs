@@ -8,6 +8,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use squall_types::cluster::{Fingerprint, UnixMillis};
+use squall_types::strip_bom;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::authority::{CertError, DAY};
@@ -108,7 +109,7 @@ impl JoinSecret {
 
     /// Parses a token. Ignores surrounding white space and a byte order mark.
     pub fn parse(text: &str) -> Option<Self> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = strip_bom(text).trim();
         let (authority, secret) = text.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
         let decode = |part| URL_SAFE_NO_PAD.decode(part).ok()?.try_into().ok();
         Some(Self { authority: decode(authority)?, secret: decode(secret)? })

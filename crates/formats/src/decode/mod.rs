@@ -27,6 +27,7 @@ use std::{fmt, mem};
 
 use squall::{RecordBatch, Timestamp, Value};
 use squall_component::source::Precompute;
+use squall_types::strip_bom;
 
 use self::coverage::Tally;
 use self::csv::Header;
@@ -393,7 +394,7 @@ impl Decoder {
                 }
                 let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
-                match line.map(|line| line.strip_prefix('\u{feff}').unwrap_or(line)) {
+                match line.map(strip_bom) {
                     Some(line) if self.plan.format == Format::Json && line.starts_with('{') => self.json(line, out),
                     Some(line) if line.trim_ascii_start().is_empty() || line == "\u{1a}" => Ok(()),
                     Some(line) => self.record(line, chunk.header.as_deref(), out),

@@ -1,5 +1,7 @@
 //! Checks, before records are queued for decoding, that none would be rejected for a cause outside itself.
 
+use squall_types::strip_bom_bytes;
+
 use super::{Decoder, field_error};
 use crate::schema::json_of;
 use crate::{Chunk, Format, RegistryError};
@@ -36,7 +38,7 @@ impl Decoder {
     /// Fails if a record cannot be read until the options change.
     pub fn prepare_chunk(&self, chunk: &Chunk) -> Result<(), RegistryError> {
         let records = chunk.records.iter().map(|record| &chunk.data()[record.range.clone()]);
-        let surveyed = self.survey(records.map(|record| record.strip_prefix(b"\xef\xbb\xbf").unwrap_or(record)));
+        let surveyed = self.survey(records.map(strip_bom_bytes));
         surveyed.map_err(|error| RegistryError::setup(format!("{}: {error}", chunk.name)))
     }
 

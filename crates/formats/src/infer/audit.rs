@@ -35,7 +35,6 @@ pub struct Audit {
     sample: Sample,
     /// The columns of that start.
     columns: Columns,
-    is_transcoded: bool,
     state: Mutex<State>,
     is_contradicted: AtomicBool,
 }
@@ -68,7 +67,6 @@ impl Audit {
         Ok(Arc::new(Self {
             sample: survey.declare()?,
             columns: survey.findings.columns.clone(),
-            is_transcoded: survey.has_guessed_encoding(),
             state: Mutex::new(State { survey, matters: Box::new(matters), is_concluded: false }),
             is_contradicted: AtomicBool::new(false),
         }))
@@ -176,7 +174,7 @@ impl Audit {
 
     /// Classifies the unusual values of a chunk. Returns `None` if they do not stand for all its records.
     fn classify(&self, chunk: &Chunk, unusual: &Unusual) -> Option<Findings> {
-        if unusual.is_irregular || (self.is_transcoded && !chunk.data().is_ascii()) {
+        if unusual.is_irregular {
             return None;
         }
 
@@ -196,7 +194,7 @@ impl Audit {
             }
             _ => return None,
         }
-        Some(Findings { columns, ..Findings::default() })
+        Some(Findings { columns })
     }
 }
 
@@ -206,7 +204,7 @@ impl Inspector for Audit {
             return;
         }
 
-        let whole = || Findings::of(chunk, self.format(), self.columns.blank(), self.is_transcoded);
+        let whole = || Findings::of(chunk, self.format(), self.columns.blank());
         let findings = self.classify(chunk, unusual).unwrap_or_else(whole);
 
         // The lock is held until the verdict, so that a second chunk with the same findings also sees it.

@@ -3,6 +3,7 @@
 use std::io::{Cursor, Read};
 
 use squall::RecordBatch;
+use squall_types::strip_bom_bytes;
 
 use super::disorder::{Disorder, Meter, time_field};
 use super::hints::Hints;
@@ -10,7 +11,7 @@ use super::sample::Sample;
 use super::{json, log, table};
 use crate::decode::plan;
 use crate::read::input::Input;
-use crate::read::layout::{BOM, MAX_HEAD};
+use crate::read::layout::MAX_HEAD;
 use crate::{DecodeOptions, Decoder, FieldType, Fields, Format, Output as _, Pushdown, ReadError, Reader, Step};
 
 /// The start of a decompressed input.
@@ -55,10 +56,16 @@ impl Head {
         let mut sample = Sample::empty(Format::Json);
         sample.options = DecodeOptions { format: Some(Format::Json), fields: Fields::new(), ..hints.options.clone() };
 
-        let is_known = hints.options.encoding.is_some() || self.bytes.starts_with(BOM);
-        let text = decode(self.bytes.strip_prefix(BOM).unwrap_or(&self.bytes), is_known, &mut sample).ok_or_else(|| {
-            fail("the sample is not text, or is UTF-16 without a byte order mark; save it as UTF-8, or set `encoding`")
-        })?;
+        let bytes = strip_bom_bytes(&self.bytes);
+        // Fixed-width exports leave a few NULs in text.
+        if memchr::memchr_iter(0, bytes).count() * 50 > bytes.len() {
+            return Err(fail(
+                "the sample is not text, or is UTF-16 without a byte order mark; save it as UTF-8, or set `encoding`",
+            ));
+        }
+
+        // The decoder rejects each record that is not UTF-8, so the replacement characters reach no row.
+        let text = String::from_utf8_lossy(bytes);
         if text.trim().is_empty() {
             return Err(fail("the sample is empty; use a file with at least one record"));
         }
@@ -117,30 +124,4 @@ impl Head {
         }
         Ok(())
     }
-}
-
-pub(super) fn assume_windows_1252(sample: &mut Sample) {
-    let note = "the text is not UTF-8 and is read as Windows-1252; if letters look wrong, change `encoding`";
-    sample.options.encoding = Some("windows-1252".to_owned());
-    sample.notes.push(note.to_owned());
-}
-
-/// Decodes text as UTF-8, or else as Windows-1252. Returns `None` for binary data.
-fn decode(bytes: &[u8], is_known: bool, sample: &mut Sample) -> Option<String> {
-    // Fixed-width exports leave a few NULs in text.
-    let nuls = memchr::memchr_iter(0, bytes).count();
-    if nuls * 50 > bytes.len() || nuls > 0 && str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some()) {
-        return None;
-    }
-    let text = String::from_utf8_lossy(bytes).into_owned();
-    let is_utf8 = !str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some());
-    // Text in another encoding rarely forms valid UTF-8 sequences, so a majority of them means damaged UTF-8.
-    let invalid = text.matches(char::REPLACEMENT_CHARACTER).count();
-    if is_utf8 || is_known || text.chars().filter(|c| !c.is_ascii()).count() > 2 * invalid {
-        return Some(text);
-    }
-    let text = encoding_rs::WINDOWS_1252.decode_without_bom_handling(bytes).0.into_owned();
-    let controls = text.chars().filter(|c| c.is_control() && !c.is_whitespace()).count();
-    assume_windows_1252(sample);
-    (controls * 20 <= bytes.len()).then_some(text)
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use squall_types::strip_bom_bytes;
+
 use super::class::Context;
 use super::json::Walker;
 use super::observed::Columns;
@@ -14,29 +16,16 @@ use crate::{Chunk, Format};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
     pub columns: Columns,
-    /// Whether a record is UTF-8 with characters beyond ASCII.
-    pub has_utf8: bool,
-    pub has_invalid_utf8: bool,
 }
 
 impl Findings {
-    /// Adds the values of a chunk to `columns`. `is_transcoded` is set if the input is assumed to be Windows-1252.
-    pub fn of(chunk: &Chunk, format: Format, mut columns: Columns, is_transcoded: bool) -> Self {
-        let text = simdutf8::basic::from_utf8(chunk.data()).ok();
-        let mut has_utf8 = text.is_some_and(|text| !text.is_ascii() && (!is_transcoded || was_utf8(text)));
-        let mut has_invalid_utf8 = false;
-
+    /// Adds the values of a chunk to `columns`.
+    pub fn of(chunk: &Chunk, format: Format, mut columns: Columns) -> Self {
         let whole = chunk.records.iter().skip(usize::from(chunk.oversized.is_some()));
-        let records = whole.filter(|record| record.defect.is_none()).map(|record| {
-            if let Some(line) = text.and_then(|text| text.get(record.range.clone())) {
-                return Cow::Borrowed(line.trim_start_matches('\u{feff}'));
-            }
-            let line = String::from_utf8_lossy(&chunk.data()[record.range.clone()]);
-            match &line {
-                Cow::Borrowed(line) => has_utf8 |= !line.is_ascii(),
-                Cow::Owned(_) => has_invalid_utf8 = true,
-            }
-            line
+        let records = whole.filter(|record| record.defect.is_none());
+        let records = records.map(|record| {
+            let bytes = strip_bom_bytes(&chunk.data()[record.range.clone()]);
+            simdutf8::basic::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
         });
 
         match (format, &chunk.header) {
@@ -48,23 +37,13 @@ impl Findings {
             (Format::Regex, _) => records.for_each(|line| log::observe(&line, &mut columns)),
             _ => {}
         }
-        Self { columns, has_utf8, has_invalid_utf8 }
+        Self { columns }
     }
 
     /// Returns `true` if the later findings may change an option.
     pub fn merge(&mut self, later: Self) -> bool {
-        let encodings = [self.has_utf8, self.has_invalid_utf8];
-        self.has_utf8 |= later.has_utf8;
-        self.has_invalid_utf8 |= later.has_invalid_utf8;
-
-        self.columns.merge(later.columns) || encodings != [self.has_utf8, self.has_invalid_utf8]
+        self.columns.merge(later.columns)
     }
-}
-
-/// Returns `true` if text that was decoded as Windows-1252 is also valid as UTF-8.
-fn was_utf8(text: &str) -> bool {
-    let (bytes, _, is_lossy) = encoding_rs::WINDOWS_1252.encode(text);
-    !is_lossy && str::from_utf8(&bytes).is_ok()
 }
 
 fn observe_rows<'a>(records: impl Iterator<Item = Cow<'a, str>>, header: &Header, columns: &mut Columns) {

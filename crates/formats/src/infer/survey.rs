@@ -7,7 +7,7 @@ use std::thread;
 
 use super::class::{Class, Context};
 use super::column::{Choice, Separator, nested_field};
-use super::head::{self, Head};
+use super::head::Head;
 use super::hints::Hints;
 use super::notes::{self, Note};
 use super::observed::{Columns, MAX_FIELDS, Observed};
@@ -59,7 +59,7 @@ impl Survey {
 
     /// Starts from the fields of a format that records types.
     pub fn of_schema(base: Sample, hints: &Hints) -> Self {
-        let findings = Findings { columns: Columns::new(hints), ..Findings::default() };
+        let findings = Findings { columns: Columns::new(hints) };
         Self { hints: hints.clone(), base, head: None, findings, folders: Columns::default(), bytes: 0 }
     }
 
@@ -244,21 +244,16 @@ impl Survey {
         Ok(Reader::new(stream, name, &Decoder::new(&self.framing(), &Pushdown::default())?))
     }
 
-    pub(super) fn has_guessed_encoding(&self) -> bool {
-        self.base.options.encoding.is_some() && self.hints.options.encoding.is_none()
-    }
-
     fn job(&self, chunk: Chunk) -> impl FnOnce() -> Findings + use<> {
         let format = self.base.options.format.unwrap_or_default();
         let columns = self.findings.columns.blank();
-        let is_transcoded = self.has_guessed_encoding();
-        move || Findings::of(&chunk, format, columns, is_transcoded)
+        move || Findings::of(&chunk, format, columns)
     }
 
     /// Returns the options that read the records so far.
     ///
     /// # Errors
-    /// Fails if the hints name an unknown column, or the input mixes encodings.
+    /// Fails if the hints name an unknown column.
     pub fn sample(&self) -> Result<Sample, ReadError> {
         let mut sample = self.declare()?;
         sample.is_complete = self.covers_first_input();
@@ -272,12 +267,6 @@ impl Survey {
     pub(super) fn declare(&self) -> Result<Sample, ReadError> {
         let fail = |reason: String| ReadError::Content { position: self.name().to_owned(), reason };
         let mut sample = self.base.clone();
-        if self.has_guessed_encoding() && self.findings.has_utf8 {
-            return Err(fail("only a part of the input is UTF-8; convert the rest, or set `encoding`".to_owned()));
-        }
-        if self.findings.has_invalid_utf8 && !self.findings.has_utf8 && sample.options.encoding.is_none() {
-            head::assume_windows_1252(&mut sample);
-        }
 
         if self.needs_records() {
             self.declare_columns(&mut sample);

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use squall_types::strip_bom;
+
 use super::MAX_RECORDS;
 use super::class::{Class, Context, is_null_marker};
 use super::hints::Hints;
@@ -63,7 +65,7 @@ impl Table {
         {
             let line = text.get(record.range).unwrap_or_default();
             // Each of several concatenated files can have a byte order mark.
-            let line = line.strip_prefix('\u{feff}').unwrap_or(line);
+            let line = strip_bom(line);
             let dialect = dialect.for_header(line);
             let cells = splitter.split_any(line, dialect);
             let is_doubled =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiter::{Jiter, JiterErrorType, JsonErrorType};
+use squall_types::{BOM, strip_bom_bytes};
 
 use super::header;
 use super::scan::Framing;
@@ -12,7 +13,6 @@ use crate::decode::plan::Plan;
 
 /// The number of bytes after which detection stops waiting for more.
 pub(crate) const MAX_HEAD: usize = 1 << 20;
-pub(crate) const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// The framing of an input and the start of its first record.
 pub(super) struct Layout {
@@ -27,10 +27,10 @@ pub(super) fn detect(plan: &Plan, name: &str, head: &[u8], end: bool) -> Result<
     if plan.format == Format::Bytes {
         return Ok(Some(Layout { framing: Framing::RawLines, header: None, start: 0, line: 1 }));
     }
-    if !end && BOM.starts_with(head) {
+    if !end && BOM.as_bytes().starts_with(head) {
         return Ok(None);
     }
-    let start = if head.starts_with(BOM) { BOM.len() } else { 0 };
+    let start = head.len() - strip_bom_bytes(head).len();
     let framing = match plan.format {
         Format::Csv | Format::Parquet => return csv(plan, name, head, start, end),
         Format::Json if plan.is_default_format && is_csv(name, &head[start..]) => {

@@ -181,6 +181,7 @@ impl Registry {
 
     fn client(&self) -> Result<Client, RegistryError> {
         // This fails only if the process has already chosen a provider.
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))

@@ -4,6 +4,8 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use squall_types::strip_bom;
+
 use super::codec::{Codec, Definition};
 use super::options::{IMPORTS_SUFFIX, Location};
 use crate::error::quote;
@@ -41,7 +43,7 @@ fn read_text(path: &Path) -> Result<String, FormatError> {
     let mut text = String::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text));
     read.map_err(|error| unusable(path, &error.to_string()))?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
+    Ok(strip_bom(&text).to_owned())
 }
 
 /// Reads a schema file, and its packed imports if it has them.

@@ -149,8 +149,8 @@ fn exponents_and_null_markers_keep_a_column_numeric() {
 }
 
 #[test]
-fn the_encoding_and_the_quoting_are_inferred() {
-    check(b"n,stra\xDFe\n1,S\xFCd \x80\n", "n,strasse", &["1,'Süd €'"], "Windows-1252");
+fn the_quoting_is_inferred_but_not_the_encoding() {
+    check(b"n,t\n1,a\n2,S\xFCd \x80\n", "n,t", &["1,'a'"], "not valid UTF-8; set `encoding`");
     check(b"n,t\n1,\xC3\xA4\xC3\xB6\n2,\xFF\n", "n,t", &["1,'äö'"], "1 of 2 sampled records will be rejected");
     check("n,t\n1,\"a \\\"b\\\", c\"\n", "n,t", &["1,'a \\'b\\', c'"], "");
     assert_eq!(result("a.tsv", "n\tt\n1\t\"A\" side\n2\t\"B\"\n").1, ["1,'\\'A\\' side'", "2,'\\'B\\''"]);

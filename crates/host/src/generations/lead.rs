@@ -70,7 +70,7 @@ impl Lead {
         let (mut closing_since, mut killed_at, mut taken_over) = (None, None, Revision::ZERO);
         loop {
             let current = orders.borrow_and_update().clone();
-            let Some(wanted) = current else { return pending().await };
+            let Some(wanted) = current else { pending::<Infallible>().await };
             let (own, upgraded) = (&self.context.setup.membership.own, self.status.borrow().upgraded);
             // Keep the first step of a kill. The leader sends a new step when it shortens the wait, which must not
             // cause another final checkpoint.

@@ -57,6 +57,7 @@ impl Security {
     /// # Errors
     /// Fails if the certificate or key is invalid, or they do not match.
     pub fn pinned(credential: Credential, known: &Known) -> Result<Self, rustls::Error> {
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let chain = vec![CertificateDer::from(credential.certificate)];
         let key = || PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(credential.key.clone()));

@@ -8,7 +8,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -58,18 +58,18 @@ impl Wanted {
         fs::create_dir_all(data_dir)?;
         let written = Written { id: self.id.to_string(), user: self.user.clone(), sha256: self.hash };
         let bytes = serde_json::to_vec(&written).map_err(io::Error::other)?;
-        let draft = data_dir.join(format!("{FILE}.{}", self.id));
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
-        let mut put = || {
-            file.write_all(&bytes)?;
-            let (owner, mine) = (fs::metadata(data_dir)?, file.metadata()?);
-            if (owner.uid(), owner.gid()) != (mine.uid(), mine.gid()) {
-                std::os::unix::fs::fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-            }
-            file.sync_all()?;
-            fs::rename(&draft, self::file(data_dir))
-        };
-        put().inspect_err(|_| drop(fs::remove_file(&draft)))
+
+        let mut draft = tempfile::NamedTempFile::new_in(data_dir)?;
+        draft.write_all(&bytes)?;
+        let owner = fs::metadata(data_dir)?;
+        let mine = draft.as_file().metadata()?;
+        if (owner.uid(), owner.gid()) != (mine.uid(), mine.gid()) {
+            std::os::unix::fs::fchown(draft.as_file(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+
+        draft.as_file().sync_all()?;
+        draft.persist(file(data_dir))?;
+        Ok(())
     }
 
     /// Reads the pending request, if there is one.
@@ -105,6 +105,7 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::OpenOptionsExt as _;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;

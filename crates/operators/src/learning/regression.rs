@@ -133,7 +133,7 @@ impl Regression {
         }
         let rows = (model.rows + 1) as f64;
         let mut next = SmallVec::<Feature, 32>::from(&model.features[..]);
-        let mut inputs = SmallVec::<f64, 32>::from_slice_copy(values);
+        let mut inputs = SmallVec::<f64, 32>::from(values);
         for (feature, value) in next.iter_mut().zip(&mut inputs) {
             let deviation = *value - feature.mean;
             feature.mean += deviation / rows;

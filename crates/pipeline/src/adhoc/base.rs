@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use squall::Column;
 use squall_sql::Catalog;
+use squall_types::strip_bom;
 
 use super::statement::{Statement, identifier};
 use super::views::prepend;
@@ -28,7 +29,7 @@ impl Base {
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
         let pipeline = Pipeline::parse(file, contents, params)?;
         let text = String::from_utf8_lossy(contents);
-        let text = text.trim_start_matches('\u{feff}');
+        let text = strip_bom(&text);
         let root = read_document(file, text, &pipeline.readable, pipeline.revision, &mut Problems::default())
             .map(|(root, _)| root);
         Ok(Self { pipeline, params: params.to_vec(), root: root.expect("the text has just been parsed") })

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize as _;
 use squall_sql::{Catalog, Notes, Revision};
+use squall_types::strip_bom;
 
 use self::graph::{Declared, Section};
 use crate::connectors::Registry;
@@ -215,7 +216,7 @@ fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {
             let problem = problems.general(format!("the file is larger than {} KiB", MAX_FILE_BYTES >> 10));
             problem.help("check that this is a pipeline file; keep data in a [table.NAME] file");
         }
-        Ok(text) => return Ok(text.trim_start_matches('\u{feff}')),
+        Ok(text) => return Ok(strip_bom(text)),
         Err(error) => {
             let line = contents[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
             problems.general(format!("line {line} is not UTF-8 text")).help("save the file as UTF-8");

@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use squall_sql::Revision;
+use squall_types::strip_bom;
 
 use self::queries::Graph;
 use self::syntax::ast::{DIALECT, Script};
@@ -112,7 +113,7 @@ pub(crate) fn parse(
 
 impl Pipeline {
     fn text(&self) -> &str {
-        str::from_utf8(&self.original.contents).unwrap_or_default().trim_start_matches('\u{feff}')
+        strip_bom(str::from_utf8(&self.original.contents).unwrap_or_default())
     }
 
     pub(crate) fn is_script(&self) -> bool {

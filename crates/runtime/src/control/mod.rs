@@ -219,7 +219,7 @@ impl Control {
     /// Changes the phase and wakes all lanes. A slot never returns from draining or stopping.
     pub fn set_phase(&self, phase: Phase) {
         let keep = |now: u8| (now < Phase::Draining as u8 || phase as u8 > now).then_some(phase as u8);
-        if self.phase.fetch_update(Ordering::AcqRel, Ordering::Acquire, keep).is_ok() {
+        if self.phase.try_update(Ordering::AcqRel, Ordering::Acquire, keep).is_ok() {
             self.wake_all();
             if phase == Phase::Stopping {
                 self.stopping.notify_waiters();

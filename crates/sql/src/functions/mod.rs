@@ -35,6 +35,7 @@ pub(crate) mod decimal;
 pub(crate) mod flink;
 mod hashtags;
 pub(crate) mod interval;
+mod java_pattern;
 pub(crate) mod json;
 pub(crate) mod json_edit;
 mod like;

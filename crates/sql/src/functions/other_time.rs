@@ -6,6 +6,7 @@ use squall_types::Timestamp;
 use super::Builtin;
 use super::calendar::{self, DAY, Unit, Zone, civil};
 use super::interval::{self, Interval};
+use super::java_pattern::{Token, tokens, unsupported};
 use super::param::{Compile, Compiled, Float, Int, Text, Time};
 use super::template::{Reader, Template};
 use super::time::{add, from_epoch};
@@ -121,36 +122,21 @@ fn template_of(letters: &str) -> Option<&'static str> {
 
 impl Compile for JavaPattern {
     fn compile(pattern: &str) -> Eval<Self> {
-        super::regexp::check_length(pattern)?;
-        let (mut template, mut rest, mut is_quoted) = (String::from('"'), pattern, false);
-        while let Some(first) = rest.chars().next() {
-            let mut length = first.len_utf8();
-            match first {
-                '\'' if rest.starts_with("''") => {
-                    template.push('\'');
-                    length = 2;
-                }
-                '\'' => is_quoted = !is_quoted,
-                '%' if !is_quoted => return Err(EvalError::new("write the pattern as in Java, such as 'yyyy-MM-dd'")),
-                _ if first.is_ascii_alphabetic() && !is_quoted => {
-                    length = rest.len() - rest.trim_start_matches(first).len();
-                    let unknown = || {
-                        let letters = excerpt(&rest[..length]);
-                        EvalError::new(format!(
-                            "unsupported pattern {letters}; write one such as 'yyyy-MM-dd HH:mm:ss'"
-                        ))
-                    };
-                    let field = match &rest[..length] {
-                        // Without a week, the year of the week is nearly always a mistake for `yyyy`.
-                        "YYYY" if pattern.contains('w') => "IYYY",
-                        letters => template_of(letters).ok_or_else(unknown)?,
-                    };
+        let mut template = String::from('"');
+        for token in tokens(pattern)? {
+            match token {
+                // Without a week, the year of the week is nearly always a mistake for `yyyy`.
+                Token::Field("YYYY") if pattern.contains('w') => template.push_str("\"IYYY\""),
+                Token::Field(letters) => {
+                    let field = template_of(letters).ok_or_else(|| unsupported(letters))?;
                     template.extend(["\"", field, "\""]);
                 }
-                '"' => return Err(EvalError::new("a pattern cannot contain a double quote; add it with `||`")),
-                _ => template.push(first),
+                Token::Symbol('%') => return Err(EvalError::new("write the pattern as in Java, such as 'yyyy-MM-dd'")),
+                Token::Symbol('"') | Token::Quoted('"') => {
+                    return Err(EvalError::new("a pattern cannot contain a double quote; add it with `||`"));
+                }
+                Token::Symbol(letter) | Token::Quoted(letter) => template.push(letter),
             }
-            rest = &rest[length..];
         }
         Template::compile(&(template + "\"")).map(Self)
     }

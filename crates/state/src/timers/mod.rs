@@ -96,7 +96,7 @@ impl Queue {
         write_key(&mut self.key, number, self.table, &[]);
         let group = self.groups.entry(number).or_default();
         group.timers.clear();
-        group.rest = Some(Key::from_slice_copy(&self.key));
+        group.rest = Some(Key::from(&self.key[..]));
         self.relist(number);
     }
 
@@ -146,11 +146,11 @@ impl Queue {
                 return Ok(false);
             }
             if timers.len() == BATCH {
-                rest = Some(Key::from_slice_copy(key));
+                rest = Some(Key::from(key));
             } else if value.is_some() {
                 self.sequence += 1;
                 let at = read_int(&key[TIME_AT..]).ok_or_else(StoredError::damaged)?;
-                timers.push_back((Key::from_slice_copy(key), (at, self.sequence)));
+                timers.push_back((Key::from(key), (at, self.sequence)));
             }
             Ok(rest.is_none())
         })?;
@@ -199,7 +199,7 @@ impl Queue {
             Err(position) if is_set => {
                 tree.put(key, Some(&[]), 0)?;
                 self.sequence += 1;
-                group.timers.insert(position, (Key::from_slice_copy(key), (at, self.sequence)));
+                group.timers.insert(position, (Key::from(key), (at, self.sequence)));
                 if group.timers.len() > 2 * BATCH {
                     group.rest = group.timers.pop_back().map(|(key, _)| key);
                 }

@@ -50,7 +50,7 @@ impl Unsaved {
             slots.push(None);
             slots.len() as u32 - 1
         });
-        let (_, key) = slots[slot as usize].insert((hash, Key::from_slice_copy(key)));
+        let (_, key) = slots[slot as usize].insert((hash, Key::from(key)));
         self.long_key_bytes += outside_bytes(key);
         self.index.insert_unique(hash, slot, |slot| slots[*slot as usize].as_ref().map_or(0, |(hash, _)| *hash));
         self.inserted += 1;

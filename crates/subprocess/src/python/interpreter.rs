@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use squall_types::strip_bom;
+
 use crate::folders::{ShippedFile, extract, is_archive};
 
 /// The environment variable that names an existing interpreter.
@@ -88,7 +90,7 @@ pub(super) fn find(script: &Path, source: &[u8]) -> Result<OsString, Interpreter
 
 /// Returns `true` if a script has a block of inline metadata, as in PEP 723.
 fn has_metadata(script: &str) -> bool {
-    script.trim_start_matches('\u{feff}').lines().any(|line| line.trim_end() == "# /// script")
+    strip_bom(script).lines().any(|line| line.trim_end() == "# /// script")
 }
 
 fn uv(args: &[&str], script: &Path) -> Result<String, InterpreterError> {

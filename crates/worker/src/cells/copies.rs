@@ -7,7 +7,7 @@
 //! Files are not synced. After a power cut a copy may be stale, or fail its checksum and be ignored.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use squall_daemon::Sha256;
@@ -41,8 +41,11 @@ impl Copies {
         let body = [&cell.version.to_le_bytes()[..], &cell.value[..]].concat();
         let folder = self.folder(scope);
         std::fs::create_dir_all(&folder)?;
-        std::fs::write(folder.join("new"), [&Sha256::of(&body)[..], &body[..]].concat())?;
-        std::fs::rename(folder.join("new"), self.file(scope, key))
+
+        let mut file = tempfile::NamedTempFile::with_suffix_in(".new", folder)?;
+        file.write_all(&[&Sha256::of(&body)[..], &body[..]].concat())?;
+        file.persist(self.file(scope, key))?;
+        Ok(())
     }
 
     /// Deletes the copies of all other scopes.

@@ -13,7 +13,7 @@ use squall_tests::{Cluster, binary};
 use tempfile::TempDir;
 
 /// The packages that the client needs.
-const PACKAGES: [&str; 3] = ["grpcio==1.85.1", "grpcio-status==1.85.1", "grpcio-tools==1.85.1"];
+const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "grpcio-status==1.86.1", "grpcio-tools==1.86.1"];
 
 fn run(what: &str, command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{what}: {command:?}: {error}"));

@@ -43,7 +43,8 @@ async fn next_start<T>(cluster: &Whole, action: impl FnOnce() -> T) -> Value {
 fn has_copy(data_dir: &Path) -> bool {
     let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
     let files = entries(&data_dir.join("cells")).flat_map(|folder| entries(&folder).collect::<Vec<_>>());
-    let mut copies = files.filter(|file| !file.ends_with("new")).filter_map(|file| std::fs::read(file).ok());
+    let mut copies =
+        files.filter(|file| file.extension().is_none_or(|it| it != "new")).filter_map(|file| std::fs::read(file).ok());
     copies.any(|bytes| String::from_utf8_lossy(&bytes).contains(SAVED))
 }
 

@@ -8,6 +8,7 @@ use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
 use squall_runtime::checkpoint::format::Manifest;
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
+use squall_types::strip_bom;
 use tempfile::{NamedTempFile, TempPath};
 
 use super::lookup::{self, Found};
@@ -111,7 +112,7 @@ impl File {
     /// Checks a file and collects the files that it names. It gets those parameters of `template` that it declares.
     pub(super) fn load(path: &Path, template: &v1::PipelineRequest, dialect: &DialectArg) -> Result<Self, CliError> {
         let contents = dialect.read(path)?;
-        let text = String::from_utf8_lossy(&contents).trim_start_matches('\u{feff}').to_owned();
+        let text = strip_bom(&String::from_utf8_lossy(&contents)).to_owned();
         if text.contains("= \"<hidden ") {
             let cause = format!("{} has a `<hidden N>` placeholder from a stored version", path.display());
             return Err(refusal(cause, "write the value, or refer to a stored secret"));

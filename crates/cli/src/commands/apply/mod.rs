@@ -257,7 +257,7 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         }
     }
 
-    session.show(&report)?;
+    _ = session.show(&report)?;
     Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
 }
 

@@ -94,7 +94,7 @@ pub async fn run(args: &BackupArgs, session: &mut Session) -> Result<ExitCode, C
     if !args.full {
         write_stderr("note: this backup has no checkpoints or packages; add --full to restore on empty machines\n");
     }
-    session.show(&BackedUp { file: target.display().to_string(), bytes, copied })?;
+    _ = session.show(&BackedUp { file: target.display().to_string(), bytes, copied })?;
 
     if missing.is_empty() {
         if let Some(series) = series {

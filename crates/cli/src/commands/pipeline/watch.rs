@@ -118,7 +118,7 @@ pub(super) fn watch(args: &RunArgs, servers: &Servers, output: Output) -> Result
                 // If the file is invalid, `start` is dropped unused, which tells the watcher that nothing is running.
                 let ran = version.map(move |loaded| run_once(args, loaded, servers, output, Some(start)));
                 if let Some(Err(error)) = ran {
-                    report(&error, Some(output));
+                    _ = report(&error, Some(output));
                 }
                 drop::<oneshot::Sender<()>>(end);
             });

@@ -9,9 +9,9 @@
 //!
 //! For a pattern, [`topics`] runs all this once for each topic that the [`listing`] finds.
 
-mod chunk;
 mod divergence;
 mod listing;
+mod messages;
 mod monitor;
 mod position;
 mod reader;
@@ -28,8 +28,8 @@ use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TopologyBuilder};
 use squall_formats::{DecodeOptions, Decoder, Format, Pushdown, SchemaRegistryOptions, SourceOptions};
 use squall_types::past::Past;
 
-use self::chunk::{Extra, Layout};
 use self::listing::Pattern;
+use self::messages::{Extra, Layout};
 use self::task::KafkaSource;
 use self::topics::{Factory, TopicsSource};
 use super::ClientOptions;

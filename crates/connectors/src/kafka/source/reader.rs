@@ -17,8 +17,8 @@ use squall::{ProblemKind, RecordBatch};
 use squall_formats::pool::Jobs;
 use squall_types::Backoff;
 
-use super::chunk::{Chunk, Layout};
 use super::divergence::{self, Comparison};
+use super::messages::{Chunk, Layout};
 use super::monitor::{Monitor, PROBE_SETTINGS};
 use super::position::{Fingerprint, Position, Read};
 use super::task::{Event, Shared};

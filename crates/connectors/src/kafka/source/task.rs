@@ -17,7 +17,7 @@ use squall_component::source::ReplayedSplit;
 use squall_formats::RegistryError;
 use squall_formats::pool::{self, Results};
 
-use super::chunk::Layout;
+use super::messages::Layout;
 use super::position::{Fingerprint, Position, partition_of};
 use super::reporting::{Lag, Reporting};
 use super::{KafkaSourceOptions, reader, replay};

@@ -68,6 +68,7 @@ impl StreamServer {
 
     pub fn with_tls(files: &Certificates) -> Self {
         let chain = vec![CertificateDer::from_pem_file(&files.server).unwrap()];
+        #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = builder.with_single_cert(chain, PrivateKeyDer::from_pem_file(&files.server).unwrap());

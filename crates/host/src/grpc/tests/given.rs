@@ -27,7 +27,7 @@ async fn groups_arrive_whole_in_small_parts_and_the_end_differs_from_a_loss() {
     let (task, long) = (TaskId::new(4), Bytes::from(vec![7; 150 << 10]));
     let group = |number, bytes: &Bytes| Copied::Group(task, KeyGroup::new(number), bytes.clone());
     let all = vec![group(12, &Bytes::from_static(&[1, 2])), group(13, &long), Copied::End(task)];
-    *peer.fake.given.lock().unwrap() = Some(all.clone());
+    *peer.fake.given.lock() = Some(all.clone());
     let address = peer.address.to_string();
     let mut taking = soon(transport().take(&address, &ask())).await.unwrap();
     let parts = rest(&mut taking).await.unwrap();
@@ -42,7 +42,7 @@ async fn groups_arrive_whole_in_small_parts_and_the_end_differs_from_a_loss() {
     assert_eq!(lengths, expected);
     assert!(parts.iter().all(|it| it.task == task));
     // The slot ends before all has been copied.
-    *peer.fake.given.lock().unwrap() = Some(all[..2].to_vec());
+    *peer.fake.given.lock() = Some(all[..2].to_vec());
     let mut taking = soon(transport().take(&address, &ask())).await.unwrap();
     assert_eq!(rest(&mut taking).await, Err(Lost));
 }

@@ -22,7 +22,7 @@ async fn a_stale_slot_is_refused_with_the_reason() {
     for refusal in
         [Refusal::Stale { seen: SlotIncarnation::new(9) }, Refusal::NotYet { version: AssignmentVersion::new(3) }]
     {
-        *peer.fake.closed.lock().unwrap() = Some(refusal.clone());
+        *peer.fake.closed.lock() = Some(refusal.clone());
         match try_connect(&transport(), peer.address).await {
             Err(ConnectError::Refused(response)) => assert_eq!(response, refusal),
             other => panic!("{:?}", other.err()),
@@ -36,7 +36,7 @@ async fn an_admitted_peer_can_be_refused_later_and_keeps_its_open_channels() {
     let connection = connect(peer.address).await;
     let mut lane = open(&connection, LANES[0]).await;
     assert!(soon(connection.greet(&hello())).await.is_ok());
-    *peer.fake.closed.lock().unwrap() = Some(Refusal::Stopping);
+    *peer.fake.closed.lock() = Some(Refusal::Stopping);
     let refused = soon(connection.greet(&hello())).await;
     assert!(matches!(refused, Err(ConnectError::Refused(Refusal::Stopping))));
     send(&mut lane, &rows(1, 1)).await;
@@ -61,9 +61,9 @@ async fn unknown_and_already_open_lanes_are_refused() {
 async fn a_refused_message_ends_only_its_channel() {
     let mut peer = Slot::start().await;
     let connection = connect(peer.address).await;
-    *peer.fake.refusing.lock().unwrap() = Some(Refusal::NotOwner { version: AssignmentVersion::new(4) });
+    *peer.fake.refusing.lock() = Some(Refusal::NotOwner { version: AssignmentVersion::new(4) });
     let mut refusing = open(&connection, LANES[0]).await;
-    *peer.fake.refusing.lock().unwrap() = None;
+    *peer.fake.refusing.lock() = None;
     let mut easy = open(&connection, LANES[1]).await;
     let batch = rows(1, 1);
     let refused = async {

@@ -8,6 +8,7 @@ use squall_control::{Deployed, Stage, State, Version};
 use squall_proto::v1;
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::cluster::{Attachments, BlobId, TopologyName, TopologyVersion};
+use squall_types::strip_bom;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::api::fault::{Answer, Fault};
@@ -75,7 +76,7 @@ impl Input {
         };
         let mut input = Self::default();
 
-        let text = if request.text.is_empty() { &source.text } else { request.text.trim_start_matches('\u{feff}') };
+        let text = if request.text.is_empty() { &source.text } else { strip_bom(&request.text) };
         input.request.text = hidden.unmask_text(text).map_err(|error| Fault::field("text", error))?;
 
         // An edit can remove a parameter, and its override with it.

@@ -12,7 +12,6 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use squall_proto::internal::{FileRange, FileResult, ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{MAX_LARGE_FILE_BYTES, is_valid_name};
 use squall_types::codes;
+use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -78,8 +78,6 @@ struct Folder {
     index: Mutex<Option<Index>>,
     /// The files that could not be deleted. They stay in the index, so whoever lists them tries again.
     undeleted: Mutex<BTreeMap<PathBuf, Undeleted>>,
-    /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
-    writes: AtomicU64,
     /// The earliest time of the next write.
     next_write: tokio::sync::Mutex<Instant>,
 }
@@ -96,7 +94,6 @@ impl Disk {
             journal,
             index: Mutex::default(),
             undeleted: Mutex::default(),
-            writes: AtomicU64::new(0),
             next_write,
         }))
     }
@@ -281,16 +278,12 @@ impl Folder {
             return self.with_index(|index| index.entry(topology.clone()).or_default().insert(name, size));
         }
 
-        let temporary = folder.join(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
-        let write = || {
-            let mut file = File::create(&temporary)?;
-            file.write_all(data)?;
-            file.write_all(&checksum)?;
-            file.sync_all()?;
-            fs::rename(&temporary, folder.join(&name))
-        };
-        // A full disk must not stay full because of the failed write.
-        write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+        let mut file = NamedTempFile::with_suffix_in(".tmp", &folder)?;
+        file.write_all(data)?;
+        file.write_all(&checksum)?;
+        file.as_file().sync_all()?;
+        file.persist(folder.join(&name))?;
+
         self.with_index(|index| index.entry(topology.clone()).or_default().insert(name, size))?;
         sync(&folder)
     }

@@ -11,13 +11,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use parking_lot::Mutex;
+use squall_daemon::replace_file;
+use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size limit of a file in the journal.
@@ -187,11 +189,7 @@ impl Log {
             records.extend_from_slice(old.get(place.clone()).ok_or(ErrorKind::UnexpectedEof)?);
         }
 
-        let temporary = self.root.with_extension("journal.tmp");
-        let file = open_private(&temporary, 0)?;
-        file.write_all_at(&records, 0)?;
-        file.sync_all()?;
-        fs::rename(temporary, self.path())?;
+        replace_file(&self.path(), &records)?;
 
         self.file = None;
         self.end = records.len();
@@ -209,9 +207,10 @@ fn open_private(path: &Path, length: usize) -> io::Result<File> {
 
 /// Writes a file without a sync. Readers never see a part of it.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_file_name("journal.tmp");
-    let written = fs::write(&temporary, content).and_then(|()| fs::rename(&temporary, path));
-    written.inspect_err(|_| drop(fs::remove_file(&temporary)))
+    let mut file = NamedTempFile::with_suffix_in(".tmp", path.with_file_name(""))?;
+    file.write_all(content)?;
+    file.persist(path)?;
+    Ok(())
 }
 
 fn encode(path: &str, content: &[u8]) -> Vec<u8> {

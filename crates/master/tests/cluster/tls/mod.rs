@@ -241,6 +241,7 @@ fn connector(pki: &Pki, cert: &rcgen::Certificate, key: &rcgen::KeyPair) -> toki
     let ca = std::fs::read(pki.files("x").ca).unwrap();
     use rustls::pki_types::pem::PemObject as _;
     roots.add(rustls::pki_types::CertificateDer::from_pem_slice(&ca).unwrap()).unwrap();
+    #[expect(deprecated, reason = "the other provider, aws-lc, is slow to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = rustls::pki_types::PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).unwrap();

@@ -1,6 +1,5 @@
 //! Simulates power loss during writes, and checks that acknowledged data survives the loss of unsynced data.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -108,7 +107,7 @@ fn recorded() -> (Vec<Op>, Vec<Contents>, Vec<usize>) {
     let (mut states, mut done) = (vec![Contents::default()], vec![recorder.done()]);
     for batch in batches() {
         disk.write(&batch).unwrap();
-        states.push(disk.read());
+        states.push(disk.read().unwrap());
         done.push(recorder.done());
     }
     let ops = recorder.0.lock().1.clone();
@@ -269,7 +268,7 @@ fn the_old_snapshot_location_is_read_and_old_releases_reject_the_new_one() {
     let path = folder.path().join("log.redb");
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
     batches().iter().for_each(|batch| disk.write(batch).unwrap());
-    let states = disk.read();
+    let states = disk.read().unwrap();
     let snapshot = &states.log.as_ref().unwrap().snapshot;
     let transaction = disk.database().begin_write().unwrap();
     {

@@ -10,12 +10,10 @@ use jiff::civil::DateTime;
 use squall_types::Timestamp;
 
 use super::invalid_in_flink;
-use crate::EvalError;
-use crate::error::excerpt;
 use crate::expr::node::Eval;
 use crate::functions::calendar::{self, Cursor, DAY, HOUR, MINUTE, SECOND, civil};
+use crate::functions::java_pattern::{Token, tokens, unsupported};
 use crate::functions::param::Compile;
-use crate::functions::regexp::check_length;
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -74,33 +72,19 @@ impl<const IS_LENIENT: bool, const READS: bool> Pattern<IS_LENIENT, READS> {
 
 impl<const IS_LENIENT: bool, const READS: bool> Compile for Pattern<IS_LENIENT, READS> {
     fn compile(pattern: &str) -> Eval<Self> {
-        check_length(pattern)?;
         let mut parts = Vec::new();
-        let mut rest = pattern;
-        let mut is_quoted = false;
-
-        while let Some(first) = rest.chars().next() {
-            let mut length = first.len_utf8();
-            if rest.starts_with("''") {
-                parts.push(Part::Literal(first));
-                length = 2;
-            } else if first == '\'' {
-                is_quoted = !is_quoted;
-            } else if is_quoted || !(first.is_ascii_alphabetic() || (!IS_LENIENT && "[]{}#".contains(first))) {
-                parts.push(Part::Literal(first));
-            } else {
-                length = rest.len() - rest.trim_start_matches(first).len();
-                if !Self::supports(first as u8, length) {
-                    let letters = excerpt(&rest[..length]);
-                    return Err(EvalError::new(format!(
-                        "unsupported pattern {letters}; write one such as 'yyyy-MM-dd HH:mm:ss', and quote other letters"
-                    )));
+        for token in tokens(pattern)? {
+            parts.push(match token {
+                Token::Field(letters) if Self::supports(letters.as_bytes()[0], letters.len()) => {
+                    Part::Field(letters.as_bytes()[0], letters.len())
                 }
-                parts.push(Part::Field(first as u8, length));
-            }
-            rest = &rest[length..];
+                Token::Field(letters) => return Err(unsupported(letters)),
+                Token::Symbol(symbol @ ('[' | ']' | '{' | '}' | '#')) if !IS_LENIENT => {
+                    return Err(unsupported(&symbol.to_string()));
+                }
+                Token::Symbol(letter) | Token::Quoted(letter) => Part::Literal(letter),
+            });
         }
-
         Ok(Self(parts))
     }
 }

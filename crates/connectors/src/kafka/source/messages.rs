@@ -1,4 +1,4 @@
-//! Copies consecutive messages of a partition, and decodes them into rows on another thread.
+//! The columns of a Kafka source, and how its messages fill them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,7 +13,7 @@ use squall::{RecordBatch, Str, Timestamp, Value};
 use squall_formats::{Decoder, RegistryError};
 
 use super::position::{Fingerprint, Read};
-use crate::message_buffer::MessageBuffer;
+use crate::chunk::{self, Keys};
 
 const MAX_BYTES: usize = 256 << 10;
 /// The headers in which Confluent's serializers can put a schema id, instead of before the data.
@@ -55,32 +55,22 @@ impl Layout {
     pub(super) fn width(&self) -> usize {
         self.decoder.width() + self.extras.len()
     }
+
+    fn keys(&self) -> Keys {
+        Keys { is_table: self.is_keyed, keeps_tombstones: self.keeps_tombstones }
+    }
 }
 
 /// Consecutive messages of one partition.
 pub(super) struct Chunk {
     pub partition: i32,
     layout: Arc<Layout>,
-    messages: MessageBuffer<Entry>,
-    /// The extra columns of all messages.
-    extras: Vec<Value>,
-}
-
-struct Entry {
-    message: Fingerprint,
-    /// Whether the broker has set the timestamp.
-    has_append_time: bool,
-    /// The value's place in the chunk's data, or `None` for a tombstone.
-    value: Option<Range<usize>>,
-    /// The key's place in the chunk's data, if keys are kept.
-    key: Option<Range<usize>>,
-    /// The reason why an extra column could not be read.
-    invalid: Option<&'static str>,
+    messages: chunk::Chunk<Fingerprint>,
 }
 
 impl Chunk {
     pub(super) fn new(layout: Arc<Layout>, partition: i32) -> Self {
-        Self { partition, layout, messages: MessageBuffer::default(), extras: Vec::new() }
+        Self { partition, layout, messages: chunk::Chunk::default() }
     }
 
     pub(super) fn push(&mut self, message: &BorrowedMessage<'_>) {
@@ -90,16 +80,16 @@ impl Chunk {
                 invalid = Some(reason);
                 Value::Null
             });
-            self.messages.extra_bytes += value.heap_bytes();
-            self.extras.push(value);
+            self.messages.add_extra(value);
         }
         let value = message.payload().map(|payload| {
             self.messages.extra_bytes += self.layout.decoder.json_memory(payload);
             self.copy(message, VALUE_SCHEMA_ID, payload)
         });
         let key = message.key().filter(|_| self.layout.keeps_keys).map(|key| self.copy(message, KEY_SCHEMA_ID, key));
-        let has_append_time = has_append_time(message);
-        self.messages.entries.push(Entry { message: Fingerprint::of(message), has_append_time, value, key, invalid });
+        let origin = Fingerprint::of(message);
+        let appended_at = has_append_time(message).then(|| Timestamp::from_millis(origin.timestamp));
+        self.messages.add(chunk::Message { origin, value, key, appended_at, invalid });
     }
 
     /// Copies a key or a value. If a header has its schema id, that becomes its prefix, which has the same form.
@@ -115,23 +105,23 @@ impl Chunk {
 
     /// Returns the number of tombstones that [`decode`](Self::decode) skips.
     pub(super) fn skipped_tombstones(&self) -> u64 {
-        self.messages.entries.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count()
+        self.messages.messages().iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count()
             as u64
     }
 
     /// Returns `false` if the topic has switched to or from `LogAppendTime`. A batch's arrival time cannot be unset.
     pub(super) fn fits(&self, message: &BorrowedMessage<'_>) -> bool {
         self.partition == message.partition()
-            && self.messages.entries.last().is_none_or(|last| last.has_append_time == has_append_time(message))
+            && self.messages.messages().last().is_none_or(|last| last.appended_at.is_some() == has_append_time(message))
     }
 
     pub(super) fn last(&self) -> Option<Fingerprint> {
-        self.messages.entries.last().map(|entry| entry.message)
+        self.messages.messages().last().map(|entry| entry.origin)
     }
 
     pub(super) fn read(&self) -> Option<Read> {
-        let own = |entry: &Entry| Read { first: entry.message.offset, newest: entry.message.timestamp };
-        self.messages.entries.iter().map(own).reduce(Read::then)
+        let own = |origin: Fingerprint| Read { first: origin.offset, newest: origin.timestamp };
+        self.messages.messages().iter().map(|entry| own(entry.origin)).reduce(Read::then)
     }
 
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
@@ -141,49 +131,24 @@ impl Chunk {
 
     /// Fetches the schemas that [`decode`](Self::decode) needs. After an error, the chunk must be held.
     pub(super) fn prepare(&self) -> Result<(), RegistryError> {
-        let get = |range: &Option<Range<usize>>| range.as_ref().map(|range| self.messages.get(range));
-        self.layout.decoder.prepare(
-            self.messages
-                .entries
-                .iter()
-                .map(|entry| (get(&entry.key).filter(|_| self.layout.is_keyed), get(&entry.value))),
-        )
+        self.messages.prepare(&self.layout.decoder, self.layout.keys())
     }
 
     /// Returns the decoder of this chunk. Call this for a partition's chunks in their order.
     pub(super) fn decoder(&self) -> Decoder {
-        let value = |index: usize| self.messages.entries[index].value.as_ref().map(|range| self.messages.get(range));
-        self.layout.decoder.for_messages(self.partition.unsigned_abs().into(), self.messages.entries.len(), value)
+        self.messages.decoder(&self.layout.decoder, self.partition.unsigned_abs().into())
     }
 
     /// Returns the records and the message of each. A blank message may have no record.
     pub(super) fn decode(self, mut decoder: Decoder) -> (RecordBatch, Vec<Fingerprint>) {
-        let Layout { topic, extras, keeps_tombstones, is_keyed, .. } = &*self.layout;
-        let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.entries.len());
-        let mut messages = Vec::with_capacity(self.messages.entries.len());
-        for (index, entry) in self.messages.entries.iter().enumerate() {
-            let extras = &self.extras[index * extras.len()..][..extras.len()];
-            let position = || format!("{topic}/{}@{}", self.partition, entry.message.offset);
-            if entry.has_append_time {
-                batch.arrived_at(Timestamp::from_millis(entry.message.timestamp));
-            }
+        let messages = self.messages.messages();
+        let position =
+            |index: usize| format!("{}/{}@{}", self.layout.topic, self.partition, messages[index].origin.offset);
 
-            let key = entry.key.as_ref().map(|range| self.messages.get(range));
-            let rejected = batch.rejected().len();
-            match (entry.value.as_ref().map(|range| self.messages.get(range)), entry.invalid) {
-                (None, _) if !keeps_tombstones => batch.skip(None),
-                (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
-                (value, None) if *is_keyed => decoder.upsert((key, value), extras, position, &mut batch),
-                (None, None) => decoder.null_message(extras, &mut batch),
-                (Some(value), None) => decoder.message(value, extras, position, &mut batch),
-            }
-            if let Some(key) = key.filter(|_| batch.rejected().len() > rejected) {
-                batch.set_rejected_key(key);
-            }
-
-            messages.resize(batch.records(), entry.message);
-        }
-        (batch, messages)
+        let mut origins = Vec::with_capacity(messages.len());
+        let note_origin = |origin: &Fingerprint, records| origins.resize(records, *origin);
+        let batch = self.messages.decode(&mut decoder, self.layout.keys(), position, note_origin);
+        (batch, origins)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Copies consecutive messages, and decodes them into rows on another thread.
+//! The columns of a broker's source, and how its messages fill them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use squall::{Column, DataType, OnError, RecordBatch, Timestamp, Value};
 use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions, SourceOptions};
 
+use crate::chunk::{self, Keys, MAX_MESSAGES, Message};
 use crate::connector::{OptionError, field_names, first_error};
-use crate::message_buffer::{MAX_MESSAGES, MessageBuffer};
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {
@@ -67,18 +67,11 @@ pub(super) struct Layout {
 /// Consecutive messages.
 pub(crate) struct Chunk {
     layout: Arc<Layout>,
-    messages: MessageBuffer<Entry>,
+    /// The origin of each message is the place of its name in `names`.
+    messages: chunk::Chunk<Range<usize>>,
     names: String,
-    /// Whether the times of the messages are those at which the server stored them.
+    /// Whether the times of the next messages are those at which the server stored them.
     pub(crate) has_append_times: bool,
-}
-
-struct Entry {
-    payload: Range<usize>,
-    name: Range<usize>,
-    time: Timestamp,
-    /// The reason to reject the message without decoding it.
-    invalid: Option<&'static str>,
 }
 
 impl Chunk {
@@ -88,30 +81,40 @@ impl Chunk {
     pub(crate) const BYTES: usize = 512 << 10;
 
     pub(super) fn new(layout: Arc<Layout>) -> Self {
-        Self { layout, messages: MessageBuffer::default(), names: String::new(), has_append_times: false }
+        Self { layout, messages: chunk::Chunk::default(), names: String::new(), has_append_times: false }
     }
 
     /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
     pub(crate) fn push(&mut self, payload: &[u8], name: &str, time: Timestamp) {
-        self.messages.extra_bytes += name.len() + self.layout.decoder.json_memory(payload);
-        // One byte beyond the limit is enough for the decoder to reject the message.
-        let payload = self.messages.copy(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
-        self.names.push_str(name);
-        let name = self.names.len() - name.len()..self.names.len();
-        self.messages.entries.push(Entry { payload, name, time, invalid: None });
+        self.add(payload, name, time, None);
     }
 
     /// Adds a message that must be rejected.
     #[cfg(feature = "redis")]
     pub(crate) fn reject(&mut self, payload: &[u8], name: &str, reason: &'static str) {
-        self.push(payload, name, Timestamp::MIN);
-        if let Some(entry) = self.messages.entries.last_mut() {
-            entry.invalid = Some(reason);
+        self.add(payload, name, Timestamp::MIN, Some(reason));
+    }
+
+    fn add(&mut self, payload: &[u8], name: &str, time: Timestamp, invalid: Option<&'static str>) {
+        if self.layout.has_name {
+            self.messages.add_extra(Value::Str(name.into()));
         }
+        if self.layout.has_timestamp {
+            self.messages.add_extra(Value::Timestamp(time));
+        }
+
+        self.messages.extra_bytes += name.len() + self.layout.decoder.json_memory(payload);
+        // One byte beyond the limit is enough for the decoder to reject the message.
+        let value = self.messages.copy(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
+        self.names.push_str(name);
+
+        let origin = self.names.len() - name.len()..self.names.len();
+        let appended_at = (self.has_append_times && invalid.is_none()).then_some(time);
+        self.messages.add(Message { origin, value: Some(value), key: None, appended_at, invalid });
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.messages.entries.is_empty()
+        self.messages.messages().is_empty()
     }
 
     #[cfg(any(feature = "mqtt", feature = "nats"))]
@@ -126,32 +129,16 @@ impl Chunk {
 
     /// Fetches the schemas that [`decode`](Self::decode) needs. Blocks. After an error, the chunk must be held.
     pub(super) fn prepare(&self) -> Result<(), RegistryError> {
-        let valid = self.messages.entries.iter().filter(|entry| entry.invalid.is_none());
-        self.layout.decoder.prepare(valid.map(|entry| (None, Some(self.messages.get(&entry.payload)))))
+        self.messages.prepare(&self.layout.decoder, Keys::default())
     }
 
     /// Returns the decoder of this chunk. Call this for a task's chunks in their order.
     pub(super) fn decoder(&self, task: usize) -> Decoder {
-        let payload = |index: usize| Some(self.messages.get(&self.messages.entries[index].payload));
-        self.layout.decoder.for_messages(task as u64, self.messages.entries.len(), payload)
+        self.messages.decoder(&self.layout.decoder, task as u64)
     }
 
     pub(super) fn decode(self, mut decoder: Decoder) -> RecordBatch {
-        let mut batch = RecordBatch::with_capacity(self.layout.fields.len(), self.messages.entries.len());
-        let mut extras = Vec::new();
-        for entry in &self.messages.entries {
-            let (payload, name) = (self.messages.get(&entry.payload), &self.names[entry.name.clone()]);
-            if self.has_append_times && entry.invalid.is_none() {
-                batch.arrived_at(entry.time);
-            }
-            extras.clear();
-            extras.extend(self.layout.has_name.then(|| Value::Str(name.into())));
-            extras.extend(self.layout.has_timestamp.then_some(Value::Timestamp(entry.time)));
-            match entry.invalid {
-                Some(reason) => batch.reject(payload, name.to_owned(), reason.to_owned()),
-                None => decoder.message(payload, &extras, || name.to_owned(), &mut batch),
-            }
-        }
-        batch
+        let name = |index: usize| self.names[self.messages.messages()[index].origin.clone()].to_owned();
+        self.messages.decode(&mut decoder, Keys::default(), name, |_, _| {})
     }
 }
