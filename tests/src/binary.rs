@@ -25,6 +25,7 @@ pub fn program(name: &str) -> PathBuf {
 
 fn built(file: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a process has a path");
-    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join(file)).find(|path| path.is_file());
+    // Cargo puts programs in the folder of the profile, and tests in its `build/PACKAGE/HASH/out`.
+    let found = own.ancestors().skip(1).take(5).map(|folder| folder.join(file)).find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("{file} is not built; run this test with `cargo xtask test`"))
 }

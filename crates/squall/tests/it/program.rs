@@ -12,7 +12,8 @@ const ENDLESS: &str = "--set numbers.limit=1000000000000";
 /// The example that `cargo test` has built beside this test.
 fn program() -> Command {
     let tests = std::env::current_exe().unwrap();
-    let path: PathBuf = tests.ancestors().nth(2).unwrap().join("examples/misbehave");
+    // The test is in `build/PACKAGE/HASH/out`, below the folder of the profile.
+    let path: PathBuf = tests.ancestors().nth(5).unwrap().join("examples/misbehave");
     assert!(path.exists(), "{} is built by `cargo build --examples`", path.display());
     Command::new(path)
 }
