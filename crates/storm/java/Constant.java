@@ -43,8 +43,13 @@ record Constant(Class<?> owner, String name, String state) implements Serializab
         return null;
     }
 
-    private Object readResolve() throws InvalidObjectException, NoSuchFieldException {
-        Field holder = owner.getDeclaredField(name);
+    private Object readResolve() throws InvalidObjectException {
+        Field holder;
+        try {
+            holder = owner.getDeclaredField(name);
+        } catch (NoSuchFieldException error) {
+            throw new InvalidObjectException(owner.getName() + "." + name + " is missing in this JVM");
+        }
         holder.setAccessible(true);
 
         Object value = Shape.get(holder, null);
