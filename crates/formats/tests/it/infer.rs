@@ -154,7 +154,7 @@ fn the_quoting_is_inferred_but_not_the_encoding() {
     check(b"n,t\n1,\xC3\xA4\xC3\xB6\n2,\xFF\n", "n,t", &["1,'äö'"], "1 of 2 sampled records will be rejected");
     check("n,t\n1,\"a \\\"b\\\", c\"\n", "n,t", &["1,'a \\'b\\', c'"], "");
     assert_eq!(result("a.tsv", "n\tt\n1\t\"A\" side\n2\t\"B\"\n").1, ["1,'\\'A\\' side'", "2,'\\'B\\''"]);
-    assert!(infer_stream(&b"\x01\x02\xFE\x03\x04"[..], "a").is_err());
+    assert!(infer_stream(&b"\x01\x00\xFE\x03\x04"[..], "a").is_err());
 }
 
 #[test]
