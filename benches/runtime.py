@@ -32,7 +32,7 @@ class Metric:
     failures: list[str]
 
     @staticmethod
-    def of(name: str, runs: Sequence[Json]) -> "Metric":
+    def of(name: str, runs: Sequence[Json]) -> Metric:
         metric = Metric([], [], [])
         for run in runs:
             value = run["metrics"].get(name)

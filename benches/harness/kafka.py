@@ -86,7 +86,7 @@ class Broker:
         for segment in self.folder.glob(f"data/{topic}-*/*.log"):
             preload(segment)
 
-    def read(self, topic: str, follow: bool = False) -> Generator[bytes, None, None]:
+    def read(self, topic: str, follow: bool = False) -> Generator[bytes]:
         """Yields the committed values of a topic, without tombstones. Stops at its end unless `follow` is set."""
         settings = {
             "bootstrap.servers": self.address,

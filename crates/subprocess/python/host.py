@@ -526,7 +526,8 @@ def load_target(script: str, source: bytes, function: str) -> Any:
     skip_bytecode_in(folder)
     sys.argv = [script]
     loader = importlib.machinery.SourceFileLoader(name, script)
-    module_spec = importlib.util.spec_from_file_location(name, script, loader=loader)
+    # The stub still demands `load_module`, which Python 3.15 has removed.
+    module_spec = importlib.util.spec_from_file_location(name, script, loader=loader)  # type: ignore[arg-type]
     if module_spec is None:
         raise UsageError(f"cannot load {script}")
     module = sys.modules[name] = importlib.util.module_from_spec(module_spec)

@@ -26,7 +26,7 @@ function align(old: string[], next: string[]): Line[] {
     }
   }
   const result: Line[] = [];
-  for (let [i, j] = [0, 0]; i < old.length || j < next.length; ) {
+  for (let [i, j] = [0, 0]; i < old.length || j < next.length;) {
     const isRemoved = j === next.length || (i < old.length && common(i + 1, j) >= common(i, j + 1));
     const kind = old[i] === next[j] ? "same" : isRemoved ? "removed" : "added";
     result.push({ kind, text: (kind === "added" ? next[j] : old[i]) ?? "" });
