@@ -1,5 +1,6 @@
 //! Finds the encoding, the format and the layout of an input from its first bytes.
 
+use std::borrow::Cow;
 use std::io::{Cursor, Read};
 
 use squall::RecordBatch;
@@ -85,6 +86,12 @@ impl Head {
         if implied != Some(Format::Text) {
             let input = table::Text { text: &text, end: self.is_whole, path: self.name.as_ref(), hints };
             if let Some(names) = input.layout(implied.is_some(), &mut sample.options, &mut sample.notes)? {
+                let is_replaced = matches!(text, Cow::Owned(_));
+                if is_replaced && names.iter().any(|name| name.contains(char::REPLACEMENT_CHARACTER)) {
+                    return Err(fail(
+                        "the header is not valid UTF-8; save the file as UTF-8, or set `encoding`, such as \"windows-1252\"",
+                    ));
+                }
                 return Ok((sample, table::paths(&names)));
             }
         }

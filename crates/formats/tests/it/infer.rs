@@ -150,6 +150,8 @@ fn exponents_and_null_markers_keep_a_column_numeric() {
 
 #[test]
 fn the_quoting_is_inferred_but_not_the_encoding() {
+    let header = infer_stream(&b"n,stra\xDFe\n1,a\n"[..], "a.csv").unwrap_err().to_string();
+    assert!(header.contains("the header is not valid UTF-8") && header.contains("`encoding`"), "{header}");
     check(b"n,t\n1,a\n2,S\xFCd \x80\n", "n,t", &["1,'a'"], "not valid UTF-8; set `encoding`");
     check(b"n,t\n1,\xC3\xA4\xC3\xB6\n2,\xFF\n", "n,t", &["1,'äö'"], "1 of 2 sampled records will be rejected");
     check("n,t\n1,\"a \\\"b\\\", c\"\n", "n,t", &["1,'a \\'b\\', c'"], "");
