@@ -7,7 +7,7 @@ use crate::shell::Cmd;
 use crate::workspace::{Metadata, empty_folder};
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 4] = ["3c33707", "aa83f8c9", "859b3438", "e14c1b8b"];
+pub const RELEASES: [&str; 5] = ["3c33707", "aa83f8c9", "859b3438", "e14c1b8b", "197a9aba"];
 
 /// The commit of the latest release.
 pub const LATEST: &str = RELEASES[RELEASES.len() - 1];
