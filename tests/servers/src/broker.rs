@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::process::{Process, run};
-use crate::{Certificates, Port, install, wait_for};
+use crate::{Certificates, Port, install, unpack, wait_for};
 
 /// An MQTT 3.1.1 CONNECT packet with a clean session and no client ID.
 const MQTT_CONNECT: &[u8] = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00";
@@ -160,6 +160,16 @@ impl Broker {
         let _ = fs::remove_file(&file);
         self.signal(Signal::USR1);
         wait_for("Mosquitto to save", || fs::metadata(&file));
+    }
+
+    /// Restarts a new NATS or Redis server with the data folder of an earlier one, which is in a `.tar.gz`.
+    #[must_use]
+    pub fn with_data(mut self, archive: &Path) -> Self {
+        self.kill();
+        unpack::archive(archive, self.dir.path());
+
+        self.restart();
+        self
     }
 
     /// Stops the server with SIGKILL, and waits until it has exited.

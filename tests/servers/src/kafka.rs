@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::Command;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::process::{Process, run};
-use crate::{Certificates, Port, install, wait_for};
+use crate::{Certificates, Port, install, unpack, wait_for};
 
 /// These options favour a quick start and little memory over peak speed.
 pub(crate) const JVM_OPTIONS: [&str; 7] = [
@@ -65,6 +65,19 @@ impl Kafka {
         broker
     }
 
+    /// Like [`start`](Self::start), with the folder `data` of an earlier broker, which is in a `.tar.gz`.
+    ///
+    /// Its topics keep their IDs. It has no SCRAM user, unless the earlier broker had one.
+    pub fn start_with_data(archive: &Path) -> Self {
+        let mut broker = Self::reserve();
+        broker.cluster.push(broker.address());
+        broker.write_settings(1, &format!("1@{}", broker.controller.address()));
+
+        unpack::archive(archive, broker.dir.path());
+        broker.restart();
+        broker
+    }
+
     /// Starts a cluster in which each broker is also a controller, and has a replica of every partition.
     pub fn start_cluster<const N: usize>() -> [Self; N] {
         let mut brokers: [Self; N] = std::array::from_fn(|_| Self::reserve());
@@ -74,7 +87,8 @@ impl Kafka {
         // No broker answers before a majority runs.
         for (id, broker) in (1..).zip(&mut brokers) {
             broker.cluster.clone_from(&cluster);
-            broker.initialize(id, &voters.join(","));
+            broker.write_settings(id, &voters.join(","));
+            broker.format_storage();
             broker.spawn();
         }
         brokers.iter_mut().for_each(Self::wait_until_ready);
@@ -89,7 +103,7 @@ impl Kafka {
         Self { process: None, class_path, certificates, plain, tls, sasl, controller, cluster: Vec::new(), dir }
     }
 
-    fn initialize(&self, id: u32, voters: &str) {
+    fn write_settings(&self, id: u32, voters: &str) {
         let settings = format!(
             include_str!("kafka.properties"),
             id = id,
@@ -104,6 +118,9 @@ impl Kafka {
             password = Self::PASSWORD,
         );
         fs::write(self.dir.path().join("server.properties"), settings).expect("write server.properties");
+    }
+
+    fn format_storage(&self) {
         let mut format = self.java("kafka.tools.StorageTool");
         format.args(["format", "--config", "server.properties", "--cluster-id", CLUSTER_ID]);
         for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {

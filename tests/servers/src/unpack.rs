@@ -1,4 +1,4 @@
-//! Takes programs out of Debian packages whose installation would start a service.
+//! Unpacks archives, and the Debian packages whose installation would start a service.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,14 @@ use std::process::Command;
 
 use crate::install::{apt, cache, lock, require_root, search_path};
 use crate::process::run;
+
+/// Unpacks a `.tar.gz` over the files in `folder`.
+pub(crate) fn archive(path: &Path, folder: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xzf"]).arg(path).current_dir(folder);
+
+    run(&mut tar, b"").unwrap_or_else(|error| panic!("{error}"));
+}
 
 /// Finds a program on the `PATH`, or else unpacks `packages` into the cache until one has it.
 pub(crate) fn program(name: &str, packages: &[&str]) -> PathBuf {

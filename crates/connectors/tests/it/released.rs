@@ -1,7 +1,8 @@
 //! Restores a checkpoint of each release whose staged rows may or may not have been committed.
 //!
 //! `crates/pipeline/tests/released/freeze.py` wrote the checkpoints with a PostgreSQL sink. The Kafka sinks of these
-//! releases stage the same bytes and name their markers in the same way, so a checkpoint serves for both.
+//! releases stage the same bytes and name their markers in the same way, so a checkpoint serves for both. The
+//! MySQL sink has a checkpoint of its own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,23 +54,24 @@ pub fn repeating(sink: Value) -> Job {
 /// Replaces a job's state with the oldest checkpoint.
 #[cfg(feature = "kafka")]
 pub fn restore(job: &mut Job) {
-    restore_from(OLDEST, job);
+    restore_from(&released(OLDEST, "postgres"), job);
 }
 
-fn restore_from(release: &str, job: &mut Job) {
+fn restore_from(case: &Path, job: &mut Job) {
     (job.spec.durable, job.spec.checkpoints) = (true, true);
     for written in ["state", "rejected.json"].map(|name| job.path(name)) {
         let _ = fs::remove_dir_all(&written).or_else(|_| fs::remove_file(&written));
     }
-    copy(&released(release, "postgres/state"), &job.path("state"));
+    copy(&case.join("state"), &job.path("state"));
 }
 
-/// Resumes a release's checkpoint, and writes the rest of the input to `sink`.
-fn resume(release: &str, sink: Value) {
+/// Resumes the checkpoint of a case, and writes the rest of the input to `sink`.
+fn resume(case: &Path, sink: Value) -> Job {
     let mut job = fresh(sink);
-    restore_from(release, &mut job);
+    restore_from(case, &mut job);
     job.run().unwrap();
     assert_eq!(job.metric("source.records"), Some(ROWS / 2), "the first half must come from the checkpoint");
+    job
 }
 
 /// Returns the marker of the oldest release.
@@ -109,7 +111,7 @@ fn check_postgres(server: &squall_test_servers::Postgres, release: &str) {
     };
     fresh(sink("uninterrupted")).run().unwrap();
 
-    resume(release, sink("uncommitted"));
+    resume(&released(release, "postgres"), sink("uncommitted"));
     assert_eq!(rows("uncommitted", 0), rows("uninterrupted", 0));
 
     let committed = sink("committed");
@@ -119,8 +121,41 @@ fn check_postgres(server: &squall_test_servers::Postgres, release: &str) {
          rejected text NOT NULL, committed_at timestamptz NOT NULL); \
          INSERT INTO committed.squall_commits VALUES ('{writer}', {checkpoint}, '{rejected}', now())"
     ));
-    resume(release, committed);
+    resume(&released(release, "postgres"), committed);
     assert_eq!(rows("committed", 0), rows("uninterrupted", ROWS / 2));
+}
+
+/// The table refuses one staged row. A repeated commit learns that from the marker, and must reject the row again.
+#[test]
+#[cfg(feature = "mysql")]
+fn mysql_writes_staged_rows_unless_the_marker_covers_them() {
+    let server = squall_test_servers::Mysql::start();
+    let case = released("0.5.0", "mysql");
+    let read = |name: &str| fs::read_to_string(case.join(name)).unwrap();
+
+    let sink = |database: &str| {
+        server.sql(&format!("CREATE DATABASE {database}; USE {database}; {}", read("schema.sql")));
+        json!({ "type": "mysql", "url": server.url(), "table": format!("{database}.events") })
+    };
+    let rows = |database: &str, first: i64| {
+        let columns = "id, device, temp, ok, hex(raw), doc, at";
+        server.sql(&format!("SELECT {columns} FROM {database}.events WHERE id >= {first} ORDER BY id"))
+    };
+    let reasons = |job: &Job| Vec::from_iter(job.rejected().iter().map(|row| row["reason"].to_string()));
+
+    fresh(sink("uninterrupted")).run().unwrap();
+    assert_eq!(rows("uninterrupted", 0).lines().count(), ROWS as usize - 1);
+
+    let uncommitted = resume(&case, sink("uncommitted"));
+    assert_eq!(rows("uncommitted", 0), rows("uninterrupted", 0));
+    assert_eq!(reasons(&uncommitted).len(), 1);
+
+    let options = sink("committed");
+    server.sql(&format!("USE committed; {}", read("marker.sql")));
+
+    let committed = resume(&case, options);
+    assert_eq!(rows("committed", 0), rows("uninterrupted", ROWS / 2));
+    assert!(matches!(&reasons(&committed)[..], [reason] if reason.contains("events_chk_1")), "{}", committed.log());
 }
 
 #[test]
@@ -156,7 +191,7 @@ fn check_kafka(release: &str) {
             }
             consumer.commit(&offsets, CommitMode::Sync).unwrap();
         }
-        resume(release, json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));
+        resume(&released(release, "postgres"), json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));
 
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition_offset("events", 0, Offset::Beginning).unwrap();

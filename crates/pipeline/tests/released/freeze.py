@@ -10,16 +10,33 @@ import subprocess
 import sys
 from pathlib import Path
 
-from freezing import cdc, cluster, file_sinks, operators, plans, queries, server_sinks
+from freezing import (
+    brokers,
+    cdc,
+    cluster,
+    deferred,
+    file_sinks,
+    large,
+    operators,
+    plans,
+    queries,
+    results,
+    server_sinks,
+)
 from freezing.run import require
 
 SPECIAL_CASES = {
+    "brokers": brokers.freeze,
     "cdc": cdc.freeze,
     "cluster": cluster.freeze,
+    "deferred": deferred.freeze,
+    "large": large.freeze,
+    "mysql": server_sinks.freeze_mysql,
     "parts": server_sinks.freeze_parts,
     "plans": plans.freeze,
     "postgres": server_sinks.freeze_appends,
     "queries": queries.freeze,
+    "results": results.freeze,
     "servers": server_sinks.freeze_changes,
     "sinks": file_sinks.freeze,
 }

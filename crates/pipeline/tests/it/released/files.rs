@@ -26,12 +26,12 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Copies the input, the topologies and the scripts of a case to `folder`, and creates an empty `out/`.
+/// Copies the input, the topologies, the scripts and the models of a case to `folder`, and creates an empty `out/`.
 pub fn copy_case(case: &Path, folder: &Path) {
     copy(&case.with_file_name("input"), &folder.join("input"));
 
     for path in entries(case) {
-        if has_extension(&path, "toml") || has_extension(&path, "sql") || has_extension(&path, "py") {
+        if ["toml", "sql", "py", "model"].iter().any(|extension| has_extension(&path, extension)) {
             copy(&path, &folder.join(name(&path)));
         }
     }

@@ -120,6 +120,11 @@ fn resume(parallelism: &str) {
     }
 }
 
+fn unpack(archive: &Path, folder: &Path) {
+    let status = Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(archive).current_dir(folder).status();
+    assert!(status.unwrap().success(), "cannot unpack {}", archive.display());
+}
+
 /// Resumes a copy of a case from `stored` with the earlier `output`, and compares the result with the expected rows.
 ///
 /// The stored paths are relative to the current folder, so the topology runs in a child process.
@@ -127,7 +132,14 @@ fn check(case: &Path, stored: &str, output: Option<&str>, parallelism: &str) {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
     copy_case(case, folder);
-    copy(&case.join(stored), &folder.join(name(Path::new(stored))));
+
+    let archive = case.join(format!("{stored}.tar.gz"));
+    if archive.exists() {
+        unpack(&archive, folder);
+    } else {
+        copy(&case.join(stored), &folder.join(name(Path::new(stored))));
+    }
+
     if let Some(output) = output {
         copy(&case.join(output), &folder.join("out"));
     }
@@ -193,7 +205,9 @@ macro_rules! cases {
             let cases = releases().into_iter().flat_map(|release| entries(&release));
 
             // `squall-tests` resumes the cases that need a server.
-            for case in cases.filter(|case| case.join("expected.txt").exists() && name(case) != "cdc") {
+            let needs_server = |case: &Path| ["brokers", "cdc"].contains(&name(case));
+
+            for case in cases.filter(|case| case.join("expected.txt").exists() && !needs_server(case)) {
                 assert!([$(stringify!($case)),+].contains(&name(&case)), "add {} to `cases!`", case.display());
             }
         }
@@ -203,9 +217,12 @@ macro_rules! cases {
 cases!(
     aggregates,
     bounded,
+    clock,
+    flink,
     idleness,
     joins,
     keys,
+    large,
     operators,
     over,
     processing_time,

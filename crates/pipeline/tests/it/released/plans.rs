@@ -1,6 +1,7 @@
-//! Pins the edit plans and state layouts that released binaries computed.
+//! Pins the edit plans, component names, state versions and state layouts that released binaries computed.
 //!
-//! Checkpoints store both. If a target or a hash changed, an unchanged pipeline would look edited.
+//! Checkpoints store them. If a target or a hash changed, an unchanged pipeline would look edited. If a name or a
+//! version changed, it would lose its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,10 +29,18 @@ const PINNED: [&str; 14] = [
     "windows", "waits", "sink",
 ];
 
+/// The keys of a node that are also pinned from release 0.5.0 on.
+const PINNED_WITH_FACTS: [&str; 7] =
+    ["removal_steps", "is_stateful", "is_result", "reads_history", "clock", "ranks_windows", "facts"];
+
 /// A file that `freezing/plans.py` wrote.
 #[derive(Deserialize)]
 struct Record {
     file: PathBuf,
+    /// The text whose hash the masters store. Records before 0.5.0 and those of shared topologies lack it.
+    logic: Option<String>,
+    /// The state version of each component. Records before 0.5.0 lack them.
+    components: Option<BTreeMap<String, u32>>,
     plan: Value,
     layouts: Vec<RecordedLayout>,
 }
@@ -62,11 +71,11 @@ fn list_files(folder: &Path, files: &mut BTreeSet<String>) {
     }
 }
 
-/// Compiles a file in the current folder as the release did.
-fn compile(file: &str, sql_revision: u32) -> Topology {
+/// Compiles a file in the current folder to continue from `old`. Also returns its logic, if it can run on a cluster.
+fn compile(file: &str, old: &Plan) -> (Topology, Option<String>) {
     let text = fs::read_to_string(file).unwrap();
     if file == "local.toml" {
-        return valid(&text, &[]).local(2, true).unwrap().topology().clone();
+        return (valid(&text, &[]).local(2, true).unwrap().topology().clone(), None);
     }
 
     let mut files = BTreeSet::new();
@@ -77,13 +86,13 @@ fn compile(file: &str, sql_revision: u32) -> Topology {
         params: &[],
         files: &files,
         base_folder: Some(Path::new("/data")),
-        sql_revision: Some(sql_revision),
-        omits_results: true,
+        sql_revision: Some(old.sql_revision),
+        omits_results: !old.implies_results,
         reset: &[],
     };
     let compiled = submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{file}: {invalid}"));
 
-    serde_json::from_value(compiled.deployment.description).unwrap()
+    (serde_json::from_value(compiled.deployment.description).unwrap(), Some(compiled.logic))
 }
 
 /// Returns `true` if the facts that are supplied for a released plan are the connector's own, or more cautious.
@@ -109,18 +118,54 @@ fn misses_target(node: &Node, schemas: &BTreeMap<String, Value>) -> bool {
     options.any(|it| OptionRole::of(it) == OptionRole::Target) && node.target.is_none() && node.facts.selects.is_none()
 }
 
+/// Describes each component that was added or removed, or that cannot read all of its released state.
+fn changed_components(released: &BTreeMap<String, u32>, topology: &Topology) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut removed = released.clone();
+
+    for component in &topology.components {
+        let id = component.id.as_str();
+        let version = component.state.version;
+
+        match removed.remove(id) {
+            None => found.push(format!("the component `{id}` is new")),
+            // A component that has a new format lists the released version, as one that lacks nothing.
+            Some(old) if old == version || component.additions_since(old) == Some("") => {}
+            Some(old) => found.push(format!("the state version of `{id}` was {old}, and is {version}")),
+        }
+    }
+
+    found.extend(removed.keys().map(|id| format!("the component `{id}` is gone")));
+    found
+}
+
 /// Describes each difference between a record and the file of its name in the current folder.
 fn differences(record: &Record, schemas: &BTreeMap<String, Value>) -> Vec<String> {
     let old: Plan = serde_json::from_value(record.plan.clone()).unwrap();
-    let topology = compile(name(&record.file), old.sql_revision);
+    let (topology, logic) = compile(name(&record.file), &old);
     let new = PLAN.get(&topology.config).unwrap();
     let mut found = Vec::new();
+
+    if record.logic.is_some() && record.logic != logic {
+        found.push(format!("the logic was {:?}, and is {logic:?}", record.logic));
+    }
+    if old.options.is_some() && old.options != new.options {
+        found.push(format!("the hash of the options was {:?}, and is {:?}", old.options, new.options));
+    }
+    if let Some(components) = &record.components {
+        found.extend(changed_components(components, &topology));
+    }
+
+    let mut pinned = PINNED.to_vec();
+    if old.has_facts {
+        pinned.extend(PINNED_WITH_FACTS);
+    }
 
     let plan = serde_json::to_value(&new).unwrap();
     for released in nodes(&record.plan) {
         let node = nodes(&plan).iter().find(|node| node["name"] == released["name"]).unwrap_or(&Value::Null);
 
-        for key in PINNED {
+        for &key in &pinned {
             if node[key] != released[key] {
                 found.push(format!("`{key}` of {} was {}, and is {}", released["name"], released[key], node[key]));
             }

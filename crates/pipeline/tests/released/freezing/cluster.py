@@ -14,90 +14,17 @@ All keys and tokens are valid only for this cluster. Its clock is that of the ot
 have expired.
 """
 
-import json
 import os
 import shutil
-import signal
 import subprocess
-import tarfile
 import urllib.request
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
-from .run import INTERRUPTED_AT, copy, environment, require, wait_for
+from .node import FOLDER, HOST, NODE, PARAM, Cluster, feed, pack, prepare, read
+from .run import INTERRUPTED_AT, require, wait_for
 
-# The tests replace these two in the node's settings.
-FOLDER = Path("/tmp/squall-frozen")
-HOST = "127.0.4.1"
-
-NODE = FOLDER / "n1"
 TOKEN = "frozen-token"
-
-# A cluster stores absolute paths. This one leads from a slot's working folder to the folder that has `n1/`, so it stays
-# valid in a copy.
-PARAM = "--param=folder=/proc/self/cwd/../../../../.."
-
-# The package of the submitted topologies. It runs the binary of the worker.
-STAND_IN = '#!/bin/sh\nexec "/proc/$PPID/exe" "$@"\n'
-
-MAX_PACKAGE_BYTES = 64 << 10
-
-
-class Cluster:
-    """Runs the released binary in `FOLDER`. Unlike a start time, an offset gives all processes the same clock."""
-
-    def __init__(self, binary: Path) -> None:
-        self.binary = binary
-
-        offset = datetime.fromisoformat(INTERRUPTED_AT).replace(tzinfo=UTC) - datetime.now(UTC)
-        self.env = environment(INTERRUPTED_AT)
-        self.env |= {"FAKETIME": str(int(offset.total_seconds())), "HOME": str(FOLDER / "home")}
-
-    def run(self, *args: str, stdin: str = "") -> str:
-        env = {**self.env, "SQUALL_CLIENT_CONFIG": str(NODE / "client.toml")}
-        command = [self.binary, *args]
-        done = subprocess.run(command, cwd=FOLDER, env=env, input=stdin, check=False, capture_output=True, text=True)
-        require(done.returncode == 0, f"{args} failed:\n{done.stdout}{done.stderr}")
-
-        return done.stdout
-
-    def json(self, *args: str) -> Any:
-        return json.loads(self.run("-o", "json", *args))
-
-    def submit(self, *args: str) -> None:
-        self.run("submit", "--runtime", "stand-in", PARAM, *args)
-
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        """Runs the node until the block ends, and then kills all its processes."""
-        command = [self.binary, "init", "--dir", "n1", "--name", "n1", "--host", HOST]
-        log = FOLDER / "log"
-        with log.open("w") as file:
-            node = subprocess.Popen(command, cwd=FOLDER, env=self.env, stdout=file, stderr=file)
-
-        try:
-            wait_for("the node", lambda: "squall is up" in log.read_text() and not (NODE / "unfinished").exists())
-            yield
-        finally:
-            slots = Path(f"/proc/{node.pid}/task").glob("*/children")
-            pids = [int(pid) for path in slots for pid in path.read_text().split()]
-
-            node.kill()
-            node.wait()
-            for pid in pids:
-                with suppress(ProcessLookupError):
-                    os.killpg(pid, signal.SIGKILL)
-
-
-def read(name: str) -> str:
-    return (FOLDER / name).read_text() if (FOLDER / name).exists() else ""
-
-
-def feed(name: str, count: int) -> None:
-    (FOLDER / name).write_text("".join(f'{{"id":{number}}}\n' for number in range(1, count + 1)))
 
 
 def post(cluster: Cluster, total: int) -> None:
@@ -148,37 +75,11 @@ def stage_and_rebuild(cluster: Cluster) -> None:
     wait_for("the replay", lambda: "SQ9040" in cluster.run("-o", "json", "status"))
 
 
-def pack(target: Path) -> None:
-    def select(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        is_package = Path(entry.name).parent.name in ("blobs", "packages")
-        if entry.name.startswith("n1/worker/slots/") or (is_package and entry.size > MAX_PACKAGE_BYTES):
-            return None
-
-        return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0, deep=False)
-
-    with tarfile.open(target, "w:gz") as archive:
-        for path in [NODE, FOLDER / ".squall", *sorted(FOLDER.glob("*.jsonl"))]:
-            archive.add(path, path.name, filter=select)
-
-
 def freeze(binary: Path, case: Path) -> None:
     require("STORM_HOME" in os.environ, "this case needs STORM_HOME")
 
-    # In a folder that only its owner can enter, slots run as that user. The tests can then run without root.
-    FOLDER.mkdir(mode=0o700)
-    copy(case.with_name("input"), FOLDER / "input")
-    for path in [*case.glob("*.toml"), case / "Words.java"]:
-        shutil.copy(path, FOLDER)
-    (FOLDER / "stand-in").write_text(STAND_IN)
-    (FOLDER / "stand-in").chmod(0o755)
-
-    cluster = Cluster(binary)
-    with cluster.running():
-        settings = read("n1/node.toml")
-
-    # The slots need the node's clock.
-    variables = '"PATH", "LD_PRELOAD", "FAKETIME", "FAKETIME_DONT_FAKE_MONOTONIC"'
-    (NODE / "node.toml").write_text(settings.replace('"PATH"', variables))
+    cluster = prepare(binary, case, datetime.fromisoformat(INTERRUPTED_AT).replace(tzinfo=UTC))
+    shutil.copy(case / "Words.java", FOLDER)
 
     with cluster.running():
         freeze_counts(cluster, case)
@@ -191,7 +92,6 @@ def freeze(binary: Path, case: Path) -> None:
 
     # Emptying the output gives a crash just before the commit.
     (FOLDER / "staged.jsonl").write_text("")
-    (NODE / "node.toml").write_text(settings)
 
     pack(case / "node.tar.gz")
     shutil.copyfile(FOLDER / "state.bin", case / "state.bin")

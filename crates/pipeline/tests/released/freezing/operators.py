@@ -18,7 +18,7 @@ from .rows import Row, differences, read_rows, subtract, write_rows
 from .run import FOLLOW, INTERRUPTED_AT, KILL, RESUMED_AT, STOP, Run, copy, require, topology_of
 
 # For each topology without an end: the shares of the input that it gets, and the seconds of silence after each.
-PAUSES = {"idleness": [(0.25, 9), (0.5, 1)], "wall_clock": [(0.5, 13)]}
+PAUSES = {"clock": [(0.5, 3)], "idleness": [(0.25, 9), (0.5, 1)], "wall_clock": [(0.5, 13)]}
 
 
 def run_earlier(run: Run, earlier: Path) -> None:

@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -53,6 +54,17 @@ def copy(source: Path, target: Path) -> None:
             shutil.copyfile(path, copied)
 
 
+def archive(target: Path, *paths: Path, is_kept: Callable[[tarfile.TarInfo], bool] = lambda _: True) -> None:
+    """Writes a `.tar.gz` that has each path under its name, without owners and times."""
+
+    def select(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+        return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0, deep=False) if is_kept(entry) else None
+
+    with tarfile.open(target, "w:gz") as file:
+        for path in paths:
+            file.add(path, path.name, filter=select)
+
+
 def topology_of(case: Path) -> Path:
     script = case / "topology.sql"
 
@@ -84,8 +96,8 @@ class Run:
         self.folder = Path(self.temporary.name)
 
         copy(topology.parent.parent / "input", self.folder / "input")
-        for script in topology.parent.glob("*.py"):
-            shutil.copy(script, self.folder)
+        for shipped in [*topology.parent.glob("*.py"), *topology.parent.glob("*.model")]:
+            shutil.copy(shipped, self.folder)
 
         paths = [*self.folder.glob("input/*.jsonl"), *self.folder.glob("input/replies/*.csv")]
         self.streams = {path: path.read_bytes().splitlines(keepends=True) for path in paths}
@@ -124,9 +136,9 @@ class Run:
         (self.folder / "interrupted").touch()
 
         log = self.folder / "log"
-        with log.open("w") as file:
+        with log.open("w") as file, (self.folder / "stdout").open("w") as stdout:
             env = None if real_clock else environment(INTERRUPTED_AT)
-            process = subprocess.Popen(self.command(*args), cwd=self.folder, env=env, stderr=file)
+            process = subprocess.Popen(self.command(*args), cwd=self.folder, env=env, stdout=stdout, stderr=file)
 
         try:
             yield

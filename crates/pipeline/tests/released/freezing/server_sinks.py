@@ -2,6 +2,7 @@
 
 state/       from the killed run
 marker.txt   the PostgreSQL sink's row in `squall_commits`
+marker.sql   the MySQL sink's table `squall_commits`, with its row
 bucket/      the S3 sink's objects before the commit of the last checkpoint
 """
 
@@ -11,9 +12,15 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from .run import KILL, Run, copy, wait_for
-from .servers import download, kafka, psql, redis, s3, use_postgres
+from .servers import download, kafka, mysql, psql, redis, s3, use_postgres
 
 MARKER = "SELECT writer, checkpoint, rejected FROM squall_commits ORDER BY committed_at DESC LIMIT 1"
+
+MYSQL_MARKER = """
+SELECT CONCAT('INSERT INTO squall_commits VALUES (', QUOTE(writer), ', ', checkpoint, ', x', QUOTE(HEX(rejected)), ', ',
+              QUOTE(committed_at), ');')
+FROM squall_commits
+"""
 
 # The sink's commit does not end, so no further checkpoint begins.
 STALLING_TABLE = """
@@ -49,6 +56,23 @@ def freeze_appends(binary: Path, case: Path) -> None:
 
     copy(run.folder / "state", case / "state")
     (case / "marker.txt").write_text(psql(MARKER))
+
+
+def freeze_mysql(binary: Path, case: Path) -> None:
+    """Stages the first half of the input. The marker is from after its commit."""
+    run = Run(binary, case / "topology.toml")
+    run.feed(0.5)
+    shutil.copyfile(run.folder / "input/events.jsonl", run.folder / "in.json")
+
+    with mysql() as sql:
+        sql((case / "schema.sql").read_text())
+        with run.until(KILL):
+            wait_for("the commit", lambda: sql("SELECT id FROM events"))
+
+        table = sql("SHOW CREATE TABLE squall_commits").split("\t")[1].strip()
+        (case / "marker.sql").write_text(f"{table};\n{sql(MYSQL_MARKER)}")
+
+    copy(run.folder / "state", case / "state")
 
 
 def freeze_changes(binary: Path, case: Path) -> None:

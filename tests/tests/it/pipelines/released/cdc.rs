@@ -46,7 +46,8 @@ fn the_source_continues_from_its_position_and_retracts_stored_rows() {
 
         let folder = tempfile::tempdir().unwrap();
         let out = folder.path().join("out");
-        let mut command = resume_command(&case, stored, folder.path(), &server);
+        let mut command = resume_command(&case, stored, folder.path());
+        command.env("SQUALL_SECRET_DB", server.url());
         command.arg(format!("--param=parallelism={parallelism}"));
         if stored == "killed/state" {
             copy(&case.join("killed/out"), &out);

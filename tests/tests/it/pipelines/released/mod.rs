@@ -1,9 +1,11 @@
-//! Resumes the stored state of releases 0.3.0 and 0.4.0 with the real binary, on a cluster and against real servers.
+//! Resumes the stored state of the releases from 0.3.0 on with the real binary, on a cluster and against real servers.
 //!
 //! `crates/pipeline/tests/released/freeze.py` wrote the files, and describes them.
 
+mod brokers;
 mod cdc;
 mod cluster;
+mod deferred;
 mod edits;
 #[path = "../../../../../crates/pipeline/tests/it/released/files.rs"]
 mod files;
@@ -14,8 +16,6 @@ mod sinks;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use squall_test_servers::Postgres;
-
 fn case_of(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/pipeline/tests/released").join(release).join(name)
 }
@@ -25,12 +25,12 @@ fn released(name: &str) -> PathBuf {
 }
 
 /// Copies a case to `folder`, and returns the command that resumes it there from a state directory or a savepoint.
-fn resume_command(case: &Path, stored: &str, folder: &Path, postgres: &Postgres) -> Command {
+fn resume_command(case: &Path, stored: &str, folder: &Path) -> Command {
     files::copy_case(case, folder);
 
     let mut command = Command::new(squall_tests::binary::squall());
     command.args(["run", "topology.toml", "--cores", "2", "--state", "state"]);
-    command.current_dir(folder).env("SQUALL_SECRET_DB", postgres.url());
+    command.current_dir(folder);
 
     let stored = case.join(stored);
     if stored.is_dir() {

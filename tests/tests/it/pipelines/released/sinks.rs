@@ -8,7 +8,7 @@ use squall_test_servers::{Broker, Kafka, Postgres, S3};
 
 use super::files::{entries, name};
 use super::rows::{Files, Row, read_output};
-use super::{released, resume_command};
+use super::{brokers, released, resume_command};
 
 struct Servers {
     postgres: Postgres,
@@ -21,7 +21,8 @@ impl Servers {
     /// Resumes a case until its input ends. Returns the rows of its files, and of the objects below `prefix`.
     fn resume(&self, case: &str, prefix: &str) -> Vec<Row> {
         let folder = tempfile::tempdir().unwrap();
-        let mut command = resume_command(&released(case), "state", folder.path(), &self.postgres);
+        let mut command = resume_command(&released(case), "state", folder.path());
+        command.env("SQUALL_SECRET_DB", self.postgres.url());
         command.arg(format!("--param=kafka={}", self.kafka.brokers()));
         command.arg(format!("--param=redis={}", self.redis.address()));
         command.arg(format!("--param=s3={}", self.s3.endpoint()));
@@ -66,16 +67,22 @@ fn price_change(event: &Value) -> String {
 
 /// The cases share the servers, because starting them takes longer than the cases.
 #[test]
-fn staged_output_reaches_the_servers() {
+fn staged_output_and_positions_fit_the_servers() {
     let servers = std::thread::scope(|scope| {
         // SeaweedFS mostly waits while it starts.
         let s3 = scope.spawn(S3::start);
 
-        Servers { postgres: Postgres::start(), kafka: Kafka::start(), redis: Broker::redis(), s3: s3.join().unwrap() }
+        Servers {
+            postgres: Postgres::start(),
+            kafka: brokers::start_kafka(),
+            redis: Broker::redis(),
+            s3: s3.join().unwrap(),
+        }
     });
 
     staged_upserts_and_deletions_are_committed(&servers);
     staged_parts_are_committed(&servers);
+    brokers::the_sources_continue_from_their_positions(&servers.kafka);
 }
 
 /// The checkpoint updates row 1, deletes row 2 and adds row 4. The rest of the input deletes row 3 and adds row 5.

@@ -5,20 +5,18 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use squall_test_servers::wait_for;
 
-use super::site::{Site, run};
+use super::super::site::Site;
+use super::{FOLDER, case_of, unpack_node};
 
 /// The value of the stored secret.
 const TOKEN: &str = "frozen-token";
-/// The stored paths of the pipelines lead from a slot's working folder to the site's folder.
-const FOLDER: &str = "--param folder=/proc/self/cwd/../../../../..";
 
 fn frozen(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/pipeline/tests/released/0.4.0/cluster").join(name)
+    case_of("0.4.0/cluster").join(name)
 }
 
 /// Returns a site without nodes, which has the pipeline `counts` and the backups.
@@ -32,24 +30,8 @@ fn site_with_files() -> Site {
     site
 }
 
-/// Unpacks the node, and moves it to the site's folder and address.
-fn unpack_node(site: &Site) {
-    let mut tar = Command::new("tar");
-    tar.args(["--no-same-owner", "-xzf"]).arg(frozen("node.tar.gz")).current_dir(site.path(""));
-    run(&mut tar, "").expect(0, "");
-
-    for file in ["n1/node.toml", "n1/client.toml"] {
-        site.edit(file, "/tmp/squall-frozen/n1", site.path("n1").to_str().unwrap());
-        site.edit(file, "127.0.4.1", &site.host(1));
-    }
-    site.write("home/.config/squall/client.toml", &site.read("n1/client.toml"));
-
-    // The node renews its daemons' expired certificates, but not the authority's, which ends in 2044.
-    let mut openssl = Command::new("openssl");
-    openssl.args(["x509", "-in", "ca.crt", "-signkey", "authority.key", "-days", "3650", "-out", "ca.crt"]);
-    run(openssl.current_dir(site.path("n1")), "").expect(0, "");
-
-    // After a power cut, only the journal has the checkpoints' files.
+/// After a power cut, only the journal has the checkpoints' files.
+fn delete_checkpoint_files(site: &Site) {
     for topology in fs::read_dir(site.path("n1/master/checkpoints")).unwrap() {
         for file in fs::read_dir(topology.unwrap().path()).unwrap() {
             fs::remove_file(file.unwrap().path()).unwrap();
@@ -127,7 +109,8 @@ fn the_staged_output_is_committed(site: &Site) {
 #[test]
 fn a_node_continues_its_pipelines() {
     let mut site = site_with_files();
-    unpack_node(&site);
+    unpack_node(&site, &frozen("node.tar.gz"));
+    delete_checkpoint_files(&site);
     site.start_node(1, "init");
     site.until("workers", |it| it["workers"][0]["state"] == "alive");
 
