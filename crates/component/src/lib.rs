@@ -26,6 +26,7 @@ pub mod metrics;
 pub mod output;
 pub mod panics;
 pub mod program;
+pub mod public_log;
 mod replay;
 mod s3;
 mod secret;

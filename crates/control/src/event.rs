@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use squall_types::Message;
 use squall_types::cluster::{
     AssignmentVersion, BlobId, Epoch, FeatureLevel, MasterName, RaftId, RequestId, Revision, Role, TopologyName,
     TopologyVersion, UnixMillis, UserName, WorkerIncarnation, WorkerName,
@@ -263,9 +264,39 @@ impl Event {
     pub fn text(&self) -> String {
         self.what.to_string()
     }
+
+    /// Returns the display text without the words of slots, which may quote rows.
+    ///
+    /// The text is rendered from a copy without them, so this also covers events that earlier releases have stored.
+    pub fn redacted_text(&self) -> String {
+        let mut what = self.what.clone();
+        if let Some(quoted) = what.quoted_mut().filter(|it| !it.as_str().is_empty()) {
+            *quoted = Line::lossy(Message::HIDDEN);
+        }
+        what.to_string()
+    }
 }
 
 impl EventKind {
+    /// Returns the part of the event that may come from a slot.
+    fn quoted_mut(&mut self) -> Option<&mut Line> {
+        match self {
+            Self::TopologyUpgrading { to: Some(UpgradeStep::Undo(reason)), .. } => match reason {
+                RollbackReason::Late { message, .. }
+                | RollbackReason::Failing { message, .. }
+                | RollbackReason::Unreadable { message, .. }
+                | RollbackReason::Degraded(message) => Some(message),
+                RollbackReason::Lost(_) | RollbackReason::Manual | RollbackReason::Killed => None,
+            },
+            Self::Audited(Audit::Healing { cause, .. }) => Some(cause),
+            Self::Registry(event) => match &mut **event {
+                RegistryEvent::SecretFailed(_, _, cause) => Some(cause),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// Returns the event kind's name, such as `topology-submitted`.
     pub const fn kind(&self) -> &'static str {
         match self {

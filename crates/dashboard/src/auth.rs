@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
 use squall_daemon::certs::Peer;
 use squall_daemon::http::{Hold, Holds};
+use squall_proto::privacy::HIDE_ROWS;
 use squall_types::cluster::Role;
 
 use crate::backend::{Channel, Credentials, Principal};
@@ -33,8 +34,9 @@ impl FromRequestParts<Arc<App>> for Viewer {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Failure> {
-        let credentials = credentials(parts, &app.site, app.backend.requires_token());
+        let mut credentials = credentials(parts, &app.site, app.backend.requires_token());
         let principal = app.backend.authenticate(&credentials)?;
+        credentials.hides_rows |= principal.role < Role::Operate;
         Ok(Self { app: app.clone(), credentials, principal, _hold: parts.extensions.get().map(Holds::hold) })
     }
 }
@@ -44,7 +46,11 @@ pub(crate) fn credentials(parts: &Parts, site: &Site, requires_token: bool) -> C
     let header = parts.headers.get(AUTHORIZATION).cloned();
     // Without this condition, a cookie from an earlier cluster on this port would lock the viewer out.
     let cookie = || cookie(&parts.headers, site).filter(|_| requires_token).map(bearer);
-    Credentials { authorization: header.or_else(cookie), peer: parts.extensions.get::<Peer>().cloned() }
+    Credentials {
+        authorization: header.or_else(cookie),
+        peer: parts.extensions.get::<Peer>().cloned(),
+        hides_rows: parts.headers.contains_key(HIDE_ROWS),
+    }
 }
 
 /// A viewer with at least the operate role. The master checks the role too, but only after the body has been read.

@@ -10,6 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
 use squall_daemon::certs::Peer;
+use squall_proto::privacy::HIDE_ROWS;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::live_client::LiveClient;
@@ -92,12 +93,14 @@ pub struct Principal {
 pub struct Credentials {
     pub(crate) authorization: Option<HeaderValue>,
     pub(crate) peer: Option<Peer>,
+    /// Whether responses must quote no rows, whatever the role of the token or certificate.
+    pub(crate) hides_rows: bool,
 }
 
 impl Credentials {
     /// Creates credentials that consist of a connection's identity.
     pub fn of_peer(peer: Peer) -> Self {
-        Self { authorization: None, peer: Some(peer) }
+        Self { authorization: None, peer: Some(peer), hides_rows: false }
     }
 
     /// Returns `true` if there is neither a token nor a certificate.
@@ -108,6 +111,9 @@ impl Credentials {
     /// Adds the credentials to a request, as a gRPC server would find them.
     pub fn attach(&self, mut request: Request<Body>) -> Request<Body> {
         request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        if self.hides_rows {
+            request.headers_mut().insert(HIDE_ROWS, HeaderValue::from_static("true"));
+        }
         if let Some(peer) = &self.peer {
             request.extensions_mut().insert(peer.clone());
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use squall_component::clock::Clock;
 use squall_component::program::ProgramExt as _;
+use squall_component::public_log;
 use squall_proto::internal::from_slot::Kind as Up;
 use squall_proto::internal::to_slot::Kind as Down;
 use squall_proto::{internal, slot};
@@ -16,6 +17,7 @@ use squall_types::cluster::{Attachments, TopologyVersion};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tracing::Level;
 
 use crate::controller::{ControllerEvent, SlotController};
 use crate::grpc::{Credential, Known, Security, fingerprint};
@@ -139,6 +141,7 @@ impl<'a> Control<'a> {
                 Ok(None) => {}
                 Ok(Some(ended)) => return Ok(ended),
                 Err(error) => {
+                    public_log::write(Level::ERROR, &error.public_line());
                     let beat = self.controller.beat_with(internal::Phase::Failed, &error.line());
                     self.beat(beat);
                     self.last_words().await;
@@ -338,6 +341,7 @@ impl<'a> Control<'a> {
         let port = Port::open(&orders.listen, security).await.map_err(HostError::Port)?;
         self.address = format!("{}:{}", orders.advertised_host, port.number());
         tracing::info!(topology = %orders.name, slot = %orders.own, incarnation = %orders.incarnation, "starting");
+        public_log::write(Level::INFO, &format!("starting incarnation {} of slot {}", orders.incarnation, orders.own));
         let membership = Membership {
             cluster: orders.cluster,
             topology: orders.name.clone(),

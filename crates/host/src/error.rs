@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall_component::builder::Misfit;
 use squall_component::program::StartError;
-use squall_types::{Code, ComponentId, TaskId, codes};
+use squall_types::{Code, ComponentId, Message, TaskId, codes};
 
 /// An error that ends a slot process.
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +100,19 @@ impl HostError {
             Self::Misfit(_) => "submit the topology again, with the program that produced its description",
             Self::Start(error) => error.next_step(),
         }
+    }
+
+    /// Formats the error for those who may not see rows.
+    pub(super) fn public_line(&self) -> String {
+        let summary = match self {
+            // The component's own error may quote its state.
+            Self::Start(StartError::Prepare { component, .. }) if !component.as_str().is_empty() => {
+                format!("{component} can't be prepared")
+            }
+            Self::Stuck { .. } | Self::Misfit(_) => self.to_string(),
+            _ => "the slot cannot run".to_owned(),
+        };
+        format!("{}: {}; {}", self.code(), Message::with_hidden_details(&summary), self.next_step())
     }
 
     /// Formats the error and its causes as one line, for the daemon.

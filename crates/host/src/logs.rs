@@ -1,4 +1,4 @@
-//! Rotates the slot's stdout and stderr files. The slot does this itself, because the daemon may be down. An index next
+//! Rotates the slot's log files. The slot does this itself, because the daemon may be down. An index next
 //! to each file records its length over time, so lines can be found by time whatever their format.
 
 use std::fs::File;
@@ -17,7 +17,7 @@ const MAX_ENTRIES: u32 = 16_384;
 /// Redirects one of the process's descriptors to a file.
 type Take = fn(&File) -> rustix::io::Result<()>;
 
-/// A slot's stdout and stderr logs.
+/// A slot's logs.
 #[derive(Debug)]
 pub(super) struct Logs {
     folder: PathBuf,
@@ -27,6 +27,7 @@ pub(super) struct Logs {
     pub files: u32,
     out: LastIndexEntry,
     err: LastIndexEntry,
+    public: LastIndexEntry,
 }
 
 /// The last entry in a file's index.
@@ -45,6 +46,7 @@ impl Logs {
             files: 0,
             out: LastIndexEntry::default(),
             err: LastIndexEntry::default(),
+            public: LastIndexEntry::default(),
         }
     }
 
@@ -53,7 +55,13 @@ impl Logs {
         let (bytes, files) = (self.bytes, self.files);
         let out: Take = |file| rustix::stdio::dup2_stdout(file);
         let err: Take = |file| rustix::stdio::dup2_stderr(file);
-        let streams = [(slot::STDOUT, &mut self.out, out), (slot::STDERR, &mut self.err, err)];
+        // No descriptor keeps the public log open.
+        let public: Take = |_| Ok(());
+        let streams = [
+            (slot::STDOUT, &mut self.out, out),
+            (slot::STDERR, &mut self.err, err),
+            (slot::PUBLIC_LOG, &mut self.public, public),
+        ];
         for (name, moments, take) in streams {
             let path = self.folder.join(name);
             let Ok(length) = std::fs::metadata(&path).map(|it| it.len()) else { continue };

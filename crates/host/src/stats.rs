@@ -77,7 +77,10 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         unchanged_ms: age_ms(time.changed_ns),
         previous_ms: age_ms(time.previous_ns),
     });
-    let problem = status.report.clone().map(|it| v1::TaskProblem::new(it.task, it.fatal, &it.kind, it.cause));
+    let problem = status.report.clone().map(|it| v1::TaskProblem {
+        public_cause: it.public_cause,
+        ..v1::TaskProblem::new(it.task, it.fatal, &it.kind, it.cause)
+    });
     let issues = status.issues.iter().map(|it| v1::ComponentIssue {
         health: if it.severity == Severity::Red { v1::Health::Red } else { v1::Health::Amber }.into(),
         code: it.code.number().into(),

@@ -261,6 +261,7 @@ pub mod raft_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -402,6 +403,7 @@ pub mod raft_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
@@ -640,6 +642,7 @@ pub mod formation_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -778,6 +781,7 @@ pub mod formation_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FormationServer.
@@ -1020,6 +1024,7 @@ pub mod packages_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1135,6 +1140,7 @@ pub mod packages_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PackagesServer.
@@ -1504,6 +1510,7 @@ pub mod store_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1687,6 +1694,7 @@ pub mod store_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with StoreServer.
@@ -2011,6 +2019,7 @@ pub mod bucket_access_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -2127,6 +2136,7 @@ pub mod bucket_access_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BucketAccessServer.
@@ -2311,6 +2321,7 @@ pub mod file_replicas_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -2427,6 +2438,7 @@ pub mod file_replicas_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FileReplicasServer.
@@ -2635,6 +2647,7 @@ pub mod secret_delivery_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -2797,6 +2810,7 @@ pub mod secret_delivery_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SecretDeliveryServer.
@@ -3123,6 +3137,7 @@ pub mod result_feed_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -3317,6 +3332,7 @@ pub mod result_feed_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ResultFeedServer.
@@ -4109,6 +4125,7 @@ pub mod slot_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -4228,6 +4245,7 @@ pub mod slot_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SlotServer.
@@ -4597,6 +4615,7 @@ pub mod peers_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -4741,6 +4760,7 @@ pub mod peers_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeersServer.
@@ -4978,6 +4998,7 @@ pub mod tuples_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -5098,6 +5119,7 @@ pub mod tuples_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TuplesServer.
@@ -5285,6 +5307,7 @@ pub mod generations_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -5405,6 +5428,7 @@ pub mod generations_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with GenerationsServer.
@@ -5644,6 +5668,7 @@ pub mod slot_logs_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -5753,6 +5778,32 @@ pub mod slot_logs_client {
                 .insert(GrpcMethod::new("squall.internal.v1.SlotLogs", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Like `Read`, but streams only the slot's public log, as if it were stderr. This is a method of its own, so that a
+        /// worker that does not know it refuses the call instead of sending lines that may quote rows.
+        pub async fn read_public(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadLogs>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LogChunk>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.internal.v1.SlotLogs/ReadPublic",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.internal.v1.SlotLogs", "ReadPublic"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Lists the slots that hold a topology's logs, including slots it no longer uses. Requires the same ticket.
         pub async fn find(
             &mut self,
@@ -5785,6 +5836,7 @@ pub mod slot_logs_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SlotLogsServer.
@@ -5802,6 +5854,18 @@ pub mod slot_logs_server {
             &self,
             request: tonic::Request<super::ReadLogs>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
+        /// Server streaming response type for the ReadPublic method.
+        type ReadPublicStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LogChunk, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Like `Read`, but streams only the slot's public log, as if it were stderr. This is a method of its own, so that a
+        /// worker that does not know it refuses the call instead of sending lines that may quote rows.
+        async fn read_public(
+            &self,
+            request: tonic::Request<super::ReadLogs>,
+        ) -> std::result::Result<tonic::Response<Self::ReadPublicStream>, tonic::Status>;
         /// Lists the slots that hold a topology's logs, including slots it no longer uses. Requires the same ticket.
         async fn find(
             &self,
@@ -5930,6 +5994,52 @@ pub mod slot_logs_server {
                     };
                     Box::pin(fut)
                 }
+                "/squall.internal.v1.SlotLogs/ReadPublic" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadPublicSvc<T: SlotLogs>(pub Arc<T>);
+                    impl<
+                        T: SlotLogs,
+                    > tonic::server::ServerStreamingService<super::ReadLogs>
+                    for ReadPublicSvc<T> {
+                        type Response = super::LogChunk;
+                        type ResponseStream = T::ReadPublicStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLogs>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SlotLogs>::read_public(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadPublicSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/squall.internal.v1.SlotLogs/Find" => {
                     #[allow(non_camel_case_types)]
                     struct FindSvc<T: SlotLogs>(pub Arc<T>);
@@ -6037,6 +6147,7 @@ pub mod slot_live_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -6182,6 +6293,7 @@ pub mod slot_live_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SlotLiveServer.
@@ -6445,6 +6557,7 @@ pub mod bucket_probe_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -6563,6 +6676,7 @@ pub mod bucket_probe_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BucketProbeServer.

@@ -549,6 +549,9 @@ pub struct CheckpointStats {
     /// The slot that has not accepted its session, if `waiting_for` describes one.
     #[prost(message, optional, tag = "17")]
     pub unanswered: ::core::option::Option<Slot>,
+    /// Replaces `last_error` for callers that may not see rows. Empty if the program is of release 0.5.
+    #[prost(string, tag = "18")]
+    pub public_error: ::prost::alloc::string::String,
 }
 /// The metrics of one component's tasks in one slot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -722,6 +725,9 @@ pub struct TaskProblem {
     pub kind: i32,
     #[prost(message, optional, tag = "5")]
     pub address: ::core::option::Option<ServerAddress>,
+    /// Replaces `cause` for callers that may not see rows. If it is empty, they get a description of `kind`.
+    #[prost(string, tag = "6")]
+    pub public_cause: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `TaskProblem`.
 pub mod task_problem {
@@ -1539,6 +1545,7 @@ pub mod topologies_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1915,7 +1922,8 @@ pub mod topologies_client {
                 .insert(GrpcMethod::new("squall.v1.Topologies", "Rollback"));
             self.inner.unary(req, path, codec).await
         }
-        /// Streams the stdout and stderr of a topology's slots from their current workers.
+        /// Streams the stdout and stderr of a topology's slots from their current workers. The read role gets only Squall's
+        /// own messages, without the values of rows.
         pub async fn logs(
             &mut self,
             request: impl tonic::IntoRequest<super::LogsRequest>,
@@ -1971,6 +1979,7 @@ pub mod topologies_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TopologiesServer.
@@ -2060,7 +2069,8 @@ pub mod topologies_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams the stdout and stderr of a topology's slots from their current workers.
+        /// Streams the stdout and stderr of a topology's slots from their current workers. The read role gets only Squall's
+        /// own messages, without the values of rows.
         async fn logs(
             &self,
             request: tonic::Request<super::LogsRequest>,
@@ -3139,6 +3149,7 @@ pub mod pipelines_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -3364,6 +3375,7 @@ pub mod pipelines_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PipelinesServer.
@@ -3927,6 +3939,7 @@ pub mod secrets_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -4083,6 +4096,7 @@ pub mod secrets_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SecretsServer.
@@ -4439,6 +4453,7 @@ pub mod nodes_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -4642,6 +4657,7 @@ pub mod nodes_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodesServer.
@@ -5531,6 +5547,7 @@ pub mod cluster_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -5991,6 +6008,7 @@ pub mod cluster_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
@@ -7037,6 +7055,7 @@ pub mod live_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -7175,6 +7194,7 @@ pub mod live_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LiveServer.
@@ -7498,6 +7518,7 @@ pub mod blobs_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -7658,6 +7679,7 @@ pub mod blobs_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BlobsServer.
@@ -8029,6 +8051,7 @@ pub mod checkpoints_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -8243,6 +8266,7 @@ pub mod checkpoints_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CheckpointsServer.
@@ -8714,6 +8738,7 @@ pub mod bucket_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -8890,6 +8915,7 @@ pub mod bucket_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BucketServer.
@@ -9470,6 +9496,7 @@ pub mod results_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -9651,6 +9678,7 @@ pub mod results_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ResultsServer.
@@ -10477,6 +10505,7 @@ pub mod worker_link_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -10595,6 +10624,7 @@ pub mod worker_link_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WorkerLinkServer.

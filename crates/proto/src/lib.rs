@@ -7,6 +7,7 @@
 mod failure;
 pub mod files;
 pub mod live;
+pub mod privacy;
 mod problem;
 mod reflection;
 pub mod slot;

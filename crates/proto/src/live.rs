@@ -27,6 +27,9 @@ pub const MAX_ALERTS: usize = 1_000;
 /// The text metric that holds the reason for a component's latest rejected record.
 pub const REJECTION_METRIC: &str = "squall.last_rejection";
 
+/// The text metric that replaces [`REJECTION_METRIC`] for callers that may not see rows.
+pub const PUBLIC_REJECTION_METRIC: &str = "squall.last_rejection_public";
+
 /// The gauge that holds the rows of a completed checkpoint that a sink has not committed yet.
 pub const STAGED_METRIC: &str = "staged_rows";
 

@@ -43,7 +43,7 @@ impl v1::TaskProblem {
             ProblemKind::Local => (Kind::Local, None),
             _ => (Kind::Unspecified, None),
         };
-        Self { task: task.get().into(), fatal, cause, kind: kind.into(), address }
+        Self { task: task.get().into(), fatal, cause, kind: kind.into(), address, public_cause: String::new() }
     }
 
     /// Returns the kind of the problem. An unreachable server without a valid address counts as silent.

@@ -47,6 +47,12 @@ pub const STDOUT: &str = "stdout.log";
 /// The log of a slot's standard error.
 pub const STDERR: &str = "stderr.log";
 
+/// The log that every role may read. It has only Squall's own messages, without the values of rows.
+pub const PUBLIC_LOG: &str = "public.log";
+
+/// All logs of a slot.
+pub const LOGS: [&str; 3] = [STDOUT, STDERR, PUBLIC_LOG];
+
 /// Returns the path of a log's time index, which records the log's length at various times.
 ///
 /// Each entry is a time in Unix milliseconds and a length in bytes, as two little-endian `u64`s. Both increase.

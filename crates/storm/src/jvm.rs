@@ -82,7 +82,7 @@ impl Jvm {
 
             let _ = state.started.set(());
             for endpoint in std::mem::take(&mut *state.endpoints.lock()).into_values() {
-                endpoint.health.fatal("the JVM has ended");
+                endpoint.health.fatal_with(&squall_types::Message::public("the JVM has ended"));
                 endpoint.waker.wake();
             }
         };

@@ -63,7 +63,7 @@ pub struct Slots {
     pub cpu_percent: Option<u32>,
     /// The memory limit per slot.
     pub memory: Option<Size>,
-    /// The size at which a slot's stdout or stderr log is rotated.
+    /// The size at which each log of a slot is rotated.
     pub log_size: Size,
     /// The number of rotated files to keep for each log.
     pub log_files: u32,
@@ -249,7 +249,7 @@ squall_daemon::settings! {
         "Memory limit per slot, enforced with cgroup v2. A slot that exceeds it is killed and restarted. Unlimited by \
          default.";
     "slots.log_size", slots.log_size, None,
-        "Size at which a slot's stdout or stderr log file is rotated.";
+        "Size at which each log file of a slot is rotated.";
     "slots.log_files", slots.log_files, None,
         "Number of rotated files to keep for each log.";
     "secrets.environment", secrets.environment, None,

@@ -92,7 +92,7 @@ impl Client {
         Ok(Self {
             addresses: settings.connect.clone(),
             connector: Connector::new(Arc::new(Machine), settings.tls()?),
-            bearer: Bearer::new(settings.token.as_deref()),
+            bearer: Bearer::new(settings.token.as_deref(), settings.hides_rows),
             timeout: settings.timeout,
             at: 0,
             link: None,
@@ -102,7 +102,14 @@ impl Client {
     /// Creates a client for a node's own calls, which use neither the user's settings nor a token.
     pub fn of_node(addresses: Vec<HostPort>, tls: squall_daemon::certs::Client) -> Self {
         let connector = Connector::new(Arc::new(Machine), tls);
-        Self { addresses, connector, bearer: Bearer::new(None), timeout: Duration::from_secs(15), at: 0, link: None }
+        Self {
+            addresses,
+            connector,
+            bearer: Bearer::new(None, false),
+            timeout: Duration::from_secs(15),
+            at: 0,
+            link: None,
+        }
     }
 
     /// Gives later calls at least this much time.

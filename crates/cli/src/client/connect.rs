@@ -28,17 +28,18 @@ pub type Link = InterceptedService<Channel, Bearer>;
 pub struct Bearer {
     token: Option<MetadataValue<Ascii>>,
     within: Option<Duration>,
+    hides_rows: bool,
 }
 
 impl Bearer {
-    /// Creates an interceptor with an optional token.
-    pub fn new(token: Option<&str>) -> Self {
+    /// Creates an interceptor with an optional token. With `hides_rows`, it asks for responses that quote no rows.
+    pub fn new(token: Option<&str>, hides_rows: bool) -> Self {
         let value = token.and_then(|token| format!("Bearer {token}").parse().ok());
         let token = value.map(|mut value: MetadataValue<Ascii>| {
             value.set_sensitive(true);
             value
         });
-        Self { token, within: None }
+        Self { token, within: None, hides_rows }
     }
 
     /// Returns a copy with this deadline.
@@ -54,6 +55,9 @@ impl Interceptor for Bearer {
         }
         if let Some(value) = &self.token {
             request.metadata_mut().insert("authorization", value.clone());
+        }
+        if self.hides_rows {
+            request.metadata_mut().insert(squall_proto::privacy::HIDE_ROWS, MetadataValue::from_static("true"));
         }
         Ok(request)
     }

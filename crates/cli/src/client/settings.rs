@@ -84,9 +84,14 @@ pub struct Settings {
     pub pair: Option<(PathBuf, PathBuf)>,
     /// How long a call may take.
     pub timeout: Duration,
+    /// Whether to ask for responses that quote no rows, as the `read` role gets them.
+    pub hides_rows: bool,
 }
 
 impl Settings {
+    /// The environment variable that sets [`hides_rows`](Self::hides_rows).
+    pub const HIDE_ROWS: &str = "SQUALL_HIDE_ROWS";
+
     /// Merges the flags, the environment and the file. `lookup` reads a variable, and `read` a file, returning `None`
     /// if it is missing.
     ///
@@ -147,6 +152,7 @@ impl Settings {
             ca,
             pair,
             timeout: duration::parse(&timeout).map_err(SettingsError::Timeout)?,
+            hides_rows: lookup(Self::HIDE_ROWS).is_some_and(|value| !value.is_empty()),
         })
     }
 

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use squall_engine::event_time::BoltClock;
 use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, TimerHandle};
 use squall_state::{Scope, Store, TaskState};
-use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp, Value};
+use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, Message, TaskId, Timestamp, Value};
 
 use crate::output::reject::row_json;
 use crate::output::{EmitError, NO_HEAD, OnError, Origin, Outputs, Run, StreamHandle};
@@ -231,10 +231,15 @@ impl Collector<'_> {
     /// Panics if the bolt does not declare the `rejected` stream.
     #[cold]
     pub fn reject_record(&mut self, record: &str, position: &str, reason: impl Display) {
+        self.reject_with(record, position, &Message::from(reason.to_string()));
+    }
+
+    /// Like [`reject_record`](Self::reject_record), for a reason that may have a summary.
+    pub(crate) fn reject_with(&mut self, record: &str, position: &str, reason: &Message) {
         let (rejecter, stream) = self.outputs.rejects.get(usize::from(self.row.source)).expect(UNDECLARED);
-        let (stream, reason) = (*stream, reason.to_string());
-        match rejecter.record(|| record.to_owned(), position, &reason) {
-            OnError::Reject => self.emit_on(stream, (record, position, reason.as_str())),
+        let stream = *stream;
+        match rejecter.record(|| record.to_owned(), position, reason.clone()) {
+            OnError::Reject => self.emit_on(stream, (record, position, reason.text())),
             OnError::Skip => {}
             OnError::Fail => self.fail(),
         }

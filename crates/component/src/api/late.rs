@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use squall_types::setting::Setting;
-use squall_types::{Behind, TaskId, Timestamp, Value, codes, duration};
+use squall_types::{Behind, Message, TaskId, Timestamp, Value, codes, duration};
 
 use super::{BoltContext, Collector, Declarer, Result};
 use crate::health::{HealthReporter, Severity};
@@ -98,7 +98,9 @@ impl LateTally {
         raise(&self.lateness, watermark);
         behind.iter().for_each(|behind| raise(&self.needed_delay, behind.newest));
         if self.policy == Some(Policy::Fail) {
-            self.health.fatal(&format!("the row with event time {at} is late; {}", self.advice()));
+            let advice = self.advice();
+            let text = format!("the row with event time {at} is late; {advice}");
+            self.health.fatal_with(&Message::new(format!("a row is late; {advice}"), text));
             return false;
         }
         self.count.increment();
@@ -187,7 +189,8 @@ impl LateRows {
     ) {
         let reason = format!("the row is late: {reason}");
         if out.watermark_floor().is_none() && !out.is_behind() && !out.outputs.has_subscribers(self.stream) {
-            return out.reject_row(fields, row, reason);
+            let record = row_json(fields.iter().map(AsRef::as_ref), row);
+            return out.reject_with(&record, "", &Message::new("the row is late", reason));
         }
         let rejects = out.outputs.rejects.first().filter(|(rejecter, _)| rejecter.on_error() == OnError::Reject);
         let streams = [self.stream].into_iter().chain(rejects.map(|(_, stream)| *stream));

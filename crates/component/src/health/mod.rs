@@ -7,11 +7,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use squall_types::{Code, ComponentId};
+use squall_types::{Code, ComponentId, Message};
 use tokio::time::Instant;
+use tracing::Level;
 
 pub(crate) use reporter::HealthRegistry;
 pub use reporter::{ComponentIssue, HealthReporter, Report, Severity};
+
+use crate::public_log;
 
 /// An issue is shown for this long after it was last reported.
 const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
@@ -47,6 +50,13 @@ pub struct Issue {
     pub cause: String,
     /// Advice for the operator.
     pub next_step: &'static str,
+}
+
+impl Issue {
+    fn log_publicly(&self) {
+        let cause = Message::of_issue(self.code, &self.cause).redacted();
+        public_log::write(Level::ERROR, &format!("{}: {cause}; {}", self.code, self.next_step));
+    }
 }
 
 /// The part of a component's lifecycle that a call belongs to.
@@ -145,6 +155,7 @@ impl Health {
     /// Logs an issue and shows it in place of the component's previous one with the same code.
     pub fn report(&self, component: &ComponentId, issue: Issue) {
         tracing::error!(code = %issue.code, "{}", issue.cause);
+        issue.log_publicly();
         self.lock().issues.insert((issue.code.number(), component.clone()), (issue, Instant::now()));
     }
 
@@ -152,6 +163,7 @@ impl Health {
     #[must_use]
     pub fn show(&self, issue: Issue) -> Arc<Issue> {
         tracing::error!(code = %issue.code, "{}; {}", issue.cause, issue.next_step);
+        issue.log_publicly();
         let (issue, mut inner) = (Arc::new(issue), self.lock());
         inner.lasting.retain(|issue| issue.strong_count() > 0);
         inner.lasting.push(Arc::downgrade(&issue));

@@ -7,9 +7,13 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use squall_types::{Code, ComponentId, ProblemKind, TaskId, codes};
+use squall_proto::privacy;
+use squall_types::{Code, ComponentId, Message, ProblemKind, TaskId, codes};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::Level;
+
+use crate::public_log;
 
 /// Longer causes are truncated to this many bytes.
 const LONGEST: usize = 1 << 10;
@@ -60,6 +64,8 @@ pub struct Report {
     pub kind: ProblemKind,
     /// A description of the problem.
     pub cause: String,
+    /// The description for those who may not see rows.
+    pub public_cause: String,
 }
 
 /// Identifies a reporter by lane, task and serial number. Serial 0 holds the fatal error of a dropped reporter.
@@ -212,6 +218,8 @@ impl Drop for Handle {
 ///
 /// A reporter and its clones hold one report at a time, and each change is logged once. In a cluster, `squall status`
 /// and `squall why` show the component and the cause. A problem ends when it is cleared or its reporter is dropped.
+///
+/// A cause that is a string may quote rows. The `read` role sees only the component, and the kind or the code.
 #[derive(Clone, Debug)]
 pub struct HealthReporter(Arc<Handle>);
 
@@ -258,7 +266,7 @@ impl HealthReporter {
 
     /// Like [`problem`](Self::problem), with the kind from which a cluster decides whether another worker could help.
     pub fn problem_of(&self, kind: ProblemKind, cause: &str) {
-        self.report(kind, cause, false);
+        self.report(kind, &cause.into(), false);
     }
 
     /// Reports an error that needs an operator, such as a wrong password. A local run stops and fails. In a cluster
@@ -269,7 +277,17 @@ impl HealthReporter {
 
     /// Like [`fatal`](Self::fatal), with the kind of the error.
     pub fn fatal_of(&self, kind: ProblemKind, cause: &str) {
-        self.report(kind, cause, true);
+        self.report(kind, &cause.into(), true);
+    }
+
+    /// Like [`problem`](Self::problem), with a message that says what the `read` role may see.
+    pub fn problem_with(&self, cause: &Message) {
+        self.report(ProblemKind::Unknown, cause, false);
+    }
+
+    /// Like [`fatal`](Self::fatal), with a message that says what the `read` role may see.
+    pub fn fatal_with(&self, cause: &Message) {
+        self.report(ProblemKind::Unknown, cause, true);
     }
 
     /// Raises an issue for a task that keeps working, such as rows that it had to drop. Even a red issue does not stop
@@ -279,6 +297,8 @@ impl HealthReporter {
     /// most one issue for each code, and raising it again replaces it. The issue stays open until it is
     /// [resolved](Self::resolve) or the task moves. A cluster's status shows it for ten minutes after it was last
     /// raised, and a local run prints it on exit. The call takes a lock, so do not make it for every row.
+    ///
+    /// Every role sees `next_step`, so it must not quote a row.
     pub fn raise(&self, severity: Severity, code: Code, cause: &str, next_step: &str) {
         let Handle { registry, component, id } = &*self.0;
         let issue = ComponentIssue { severity, code, cause: printable(cause), next_step: printable(next_step) };
@@ -290,6 +310,7 @@ impl HealthReporter {
         drop(state);
         if earlier.is_none_or(|(earlier, _)| earlier.severity != severity) {
             tracing::warn!(%component, task = id.1.get(), %code, "{}", printable(cause));
+            self.log_publicly(Level::WARN, &format!("raised {code}: {}", Message::of_issue(code, cause).redacted()));
         }
     }
 
@@ -309,13 +330,17 @@ impl HealthReporter {
         drop(state);
         if own.is_some() || inherited.is_some() {
             tracing::info!(%component, task = id.1.get(), "component recovered");
+            self.log_publicly(Level::INFO, "recovered");
         }
     }
 
-    fn report(&self, kind: ProblemKind, cause: &str, fatal: bool) {
+    fn report(&self, kind: ProblemKind, message: &Message, fatal: bool) {
         let Handle { registry, component, id } = &*self.0;
-        let cause = printable(cause);
-        let report = Some(Report { task: id.1, fatal, kind, cause: cause.clone() });
+        let cause = printable(message.text());
+        let public_cause =
+            if message.summary().is_some() { printable(&message.redacted()) } else { privacy::describe(&kind) };
+        let report = Some(Report { task: id.1, fatal, kind, cause: cause.clone(), public_cause: public_cause.clone() });
+
         let mut state = registry.lock();
         let Some(current) = state.reports.get_mut(id).filter(|current| **current != report) else { return };
         *current = report;
@@ -325,10 +350,17 @@ impl HealthReporter {
         drop(state);
         if fatal {
             tracing::error!(%component, task = id.1.get(), "component failed: {cause}");
+            self.log_publicly(Level::ERROR, &format!("failed: {public_cause}"));
             registry.failed.send_replace(true);
         } else {
             tracing::warn!(%component, task = id.1.get(), "component has a problem: {cause}");
+            self.log_publicly(Level::WARN, &format!("has a problem: {public_cause}"));
         }
+    }
+
+    fn log_publicly(&self, level: Level, predicate: &str) {
+        let Handle { component, id, .. } = &*self.0;
+        public_log::write(level, &format!("component {component} (task {}) {predicate}", id.1.get()));
     }
 }
 

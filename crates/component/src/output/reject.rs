@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use squall_proto::live::REJECTION_METRIC;
+use squall_proto::live::{PUBLIC_REJECTION_METRIC, REJECTION_METRIC};
 use squall_types::setting::{InvalidSetting, Setting};
 use squall_types::topology::Fields;
-use squall_types::{Column, ComponentId, DataType, TaskId, Value};
+use squall_types::{Column, ComponentId, DataType, Message, TaskId, Value};
+use tracing::Level;
 
 use super::StreamHandle;
 use crate::health::HealthReporter;
 use crate::live::{Live, escape_record};
 use crate::metrics::{Counter, Text, UserMetrics, UserMetricsExt as _};
+use crate::public_log;
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
@@ -55,6 +57,7 @@ pub struct Rejecter {
     on_error: OnError,
     count: Counter,
     last_reason: Text,
+    last_public_reason: Text,
     health: HealthReporter,
 }
 
@@ -68,6 +71,7 @@ impl Rejecter {
             on_error,
             count: metrics.counter(if on_error == OnError::Skip { "skipped" } else { "rejected" }),
             last_reason: metrics.text(REJECTION_METRIC),
+            last_public_reason: metrics.text(PUBLIC_REJECTION_METRIC),
             health: metrics.health(info),
         }
     }
@@ -94,19 +98,29 @@ impl Rejecter {
     }
 
     /// Records a bad record and returns the policy. The caller then emits, drops or fails the record.
-    pub fn record(&self, record: impl FnOnce() -> String, position: &str, reason: &str) -> OnError {
+    pub fn record(&self, record: impl FnOnce() -> String, position: &str, reason: impl Into<Message>) -> OnError {
+        let message = reason.into().or_summary("the row cannot be processed");
+        let reason = message.text();
         let verb = if self.on_error == OnError::Skip { "skipped" } else { "rejected" };
         self.live.samples.offer(verb, self.task, || [record(), position.to_owned(), reason.to_owned()]);
         if self.on_error == OnError::Fail {
-            self.health.fatal(&format!("bad record at {position}: {reason}"));
+            // A position can name a key, a topic or a file, so it is private too.
+            let summary = format!("bad record: {}", message.summary().unwrap_or_default());
+            self.health.fatal_with(&Message::new(summary, format!("bad record at {position}: {reason}")));
             return OnError::Fail;
         }
+
+        let public_reason = message.redacted();
+        self.last_public_reason.set(&public_reason);
         self.last_reason.set(&reason[..reason.floor_char_boundary(REPORTED_BYTES)]);
         self.count.increment();
         let count = self.count.get();
         if count <= LOGGED {
             let more = if count == LOGGED { "; further ones are only counted" } else { "" };
             tracing::warn!(component = %self.component, position, reason, "{verb} a record{more}");
+
+            let line = format!("component {} {verb} a record: {public_reason}{more}", self.component);
+            public_log::write(Level::WARN, &line);
         }
         self.on_error
     }

@@ -438,7 +438,8 @@ impl Driver {
             let position = schema.component().as_str();
             open.refused += 1;
             let record = || row_json(schema.fields().iter(), row);
-            match self.link.rejecter.record(record, position, reason) {
+            let message = squall_types::Message::new("the sink or its target refuses the row", reason);
+            match self.link.rejecter.record(record, position, message) {
                 OnError::Reject => open.rejected.push([record().into(), position.into(), reason.as_str().into()]),
                 OnError::Skip => {}
                 OnError::Fail => return Err(Stopped(None)),

@@ -46,6 +46,8 @@ pub struct RejectedRecord {
     pub position: String,
     /// The reason for the rejection.
     pub reason: String,
+    /// The cause of the rejection without the record's values, if the decoder gave one.
+    pub summary: Option<String>,
     /// The key of the record's message.
     pub key: Option<Vec<u8>>,
     /// Whether `record` has only the first bytes, because the record is too large.
@@ -89,6 +91,7 @@ impl RecordBatch {
             record: record.to_vec(),
             position,
             reason,
+            summary: None,
             key: None,
             is_truncated: false,
         });
@@ -98,6 +101,14 @@ impl RecordBatch {
     pub fn reject_truncated(&mut self, prefix: &[u8], position: String, reason: String) {
         self.reject(prefix, position, reason);
         self.rejected.last_mut().into_iter().for_each(|record| record.is_truncated = true);
+    }
+
+    /// Sets the cause of the last rejection as the `read` role sees it. It must quote nothing from the record.
+    pub fn set_rejected_summary(&mut self, summary: &str) {
+        if let Some(record) = self.rejected.last_mut() {
+            self.heap_bytes += summary.len();
+            record.summary = Some(summary.to_owned());
+        }
     }
 
     /// Sets the message key of the record that was rejected last.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::event_time::SplitClock;
-use squall_types::{Behind, ComponentId, Timestamp, Value};
+use squall_types::{Behind, ComponentId, Message, Timestamp, Value};
 
 use super::batch::Gap;
 use super::settings::Computed;
@@ -188,7 +188,7 @@ impl Intake {
                 if gap.rejected {
                     let bad = &batch.rejected()[cursor.rejected];
                     cursor.rejected += 1;
-                    ok = self.reject(|| escape_record(&bad.record), &bad.position, &bad.reason, Some(bad), &mut found);
+                    ok = self.reject_undecoded(bad, &mut found);
                 } else if let Some((rules, _)) = &event_time
                     && (Timestamp::MIN < gap.time && gap.time <= latest)
                 {
@@ -270,11 +270,24 @@ impl Intake {
     fn reject_time(&self, split: &str, row: &[Value], field: usize, found: &mut Exceptions) -> bool {
         let name = &self.fields[field];
         let reason = match &row[field] {
-            Value::Timestamp(at) => format!("event time {at} is further ahead of the clock than max_future allows"),
-            Value::Null => format!("the event time field {name:?} is missing or null"),
-            other => format!("the event time field {name:?} is of type {}, not timestamp", other.type_name()),
+            Value::Timestamp(at) => Message::new(
+                "the event time is further ahead of the clock than max_future allows",
+                format!("event time {at} is further ahead of the clock than max_future allows"),
+            ),
+            Value::Null => Message::public(format!("the event time field {name:?} is missing or null")),
+            other => Message::public(format!(
+                "the event time field {name:?} is of type {}, not timestamp",
+                other.type_name()
+            )),
         };
         self.reject(|| row_json(self.fields.iter().map(String::as_str), row), split, &reason, None, found)
+    }
+
+    /// Rejects a record that the source could not decode. Returns `false` if the task must stop.
+    #[cold]
+    fn reject_undecoded(&self, bad: &RejectedRecord, found: &mut Exceptions) -> bool {
+        let reason = Message::new(bad.summary.as_deref().unwrap_or("the record cannot be decoded"), &bad.reason);
+        self.reject(|| escape_record(&bad.record), &bad.position, &reason, Some(bad), found)
     }
 
     /// Applies the error policy. Returns `false` if the task must stop.
@@ -283,17 +296,17 @@ impl Intake {
         &self,
         record: impl Fn() -> String,
         position: &str,
-        reason: &str,
+        reason: &Message,
         undecoded: Option<&RejectedRecord>,
         found: &mut Exceptions,
     ) -> bool {
-        let policy = self.rejecter.record(&record, position, reason);
+        let policy = self.rejecter.record(&record, position, reason.clone());
         if policy == OnError::Reject {
             let bytes = undecoded.filter(|it| !it.is_truncated).map(|it| it.record.as_slice());
             let key = undecoded.and_then(|it| it.key.as_deref());
             let exact = [bytes, key].into_iter().map(|it| it.map_or(Value::Null, |it| Value::Bytes(it.into())));
 
-            let texts: [Value; 3] = [record().into(), position.into(), reason.into()];
+            let texts: [Value; 3] = [record().into(), position.into(), reason.text().into()];
             found.rejected.push(texts.into_iter().chain(exact).take(self.rejected_width));
         }
         policy != OnError::Fail

@@ -8,7 +8,7 @@ use std::time::Duration;
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::event_time::{Status, Tracker};
 use squall_engine::ledger::FailureKind;
-use squall_types::{Backoff, Mark, Timestamp};
+use squall_types::{Backoff, Mark, Message, Timestamp};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::align::Aligner;
@@ -552,7 +552,9 @@ impl Task {
             self.replay_ns = now_ns + nanos(BACKOFF.delay_after(retries));
             self.failures = self.failures.saturating_add(1);
             if self.failures >= REPORT_AFTER {
-                self.replay_health.problem(&format!("a row repeatedly {cause} and holds up the rows behind it"));
+                let text = format!("a row repeatedly {cause} and holds up the rows behind it");
+                self.replay_health
+                    .problem_with(&Message::new("a row keeps failing, and holds up the rows behind it", text));
             }
         }
     }

@@ -180,6 +180,7 @@ impl<S: Spout> SpoutTask<S> {
     fn record_error(&mut self, failure: &Failure, panic: bool) {
         let what = failure.describe();
         tracing::error!(component = %self.info.component, task = self.info.task.get(), error = what, "a spout failed");
+        crate::public_log::call_failed(&self.info.component, self.info.task, panic);
         self.first_error.get_or_insert_with(|| what.clone());
         let errors = &mut self.run.errors;
         if panic {

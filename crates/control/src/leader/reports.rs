@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_types::Message;
 use squall_types::cluster::{
     AssignmentVersion, Fingerprint, Revision, SlotId, SlotIncarnation, TopologyName, TopologyVersion, WorkerName,
 };
@@ -91,6 +92,24 @@ impl SlotReport {
         self.is_failing() && !self.is_running()
     }
 
+    /// Removes the text that the slot's process may have written, because it may quote rows.
+    fn hide_rows(&mut self) {
+        self.restore_error.clear();
+
+        // Without a process or a failure of one, only the worker has something to say.
+        let is_workers_text = self.state == SlotState::Kept || self.state == SlotState::Waiting && self.failures == 0;
+        if is_workers_text || self.text.is_empty() {
+            return;
+        }
+
+        self.text = match self.failures {
+            0 if self.finished => "all its spouts are done".to_owned(),
+            0 => Message::HIDDEN.to_owned(),
+            1 => Message::with_hidden_details("failed once"),
+            times => Message::with_hidden_details(&format!("failed {times} times in a row")),
+        };
+    }
+
     fn slot(&self, worker: &WorkerName) -> SlotId {
         SlotId { worker: worker.clone(), number: self.number }
     }
@@ -142,6 +161,13 @@ impl Process {
 }
 
 impl SlotReports {
+    /// Removes all text that may quote rows.
+    pub fn hide_rows(&mut self) {
+        for report in self.workers.values_mut().flat_map(|worker| worker.reports.values_mut()) {
+            report.hide_rows();
+        }
+    }
+
     /// Returns the slots whose running process was replaced by a new incarnation of the same version. The replicated
     /// state supplies the incarnations from before this term. Call this before [`update`](Self::update).
     pub(super) fn restarted(

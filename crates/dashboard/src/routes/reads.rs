@@ -68,7 +68,7 @@ pub(super) async fn worker_history(viewer: Viewer, Name(name): Name) -> Result<J
 
 pub(super) async fn checkpoints(viewer: Viewer, Name(name): Name) -> Result<Json<CheckpointHistory>, Failure> {
     snapshot_with(&viewer, &name).await?;
-    Ok(Json(viewer.app.sampler.checkpoints(&name)))
+    Ok(Json(viewer.app.sampler.checkpoints(&viewer.credentials, &name)))
 }
 
 pub(super) async fn versions(viewer: Viewer, Name(name): Name) -> Result<Json<Versions>, Failure> {

@@ -28,7 +28,8 @@ pub(super) async fn sign_in(
     Body(SignIn { token }): Body<SignIn>,
 ) -> Result<impl IntoResponse, Failure> {
     let token = token.trim();
-    let credentials = Credentials { authorization: Some(bearer(token)), peer: peer.map(|Extension(peer)| peer) };
+    let credentials =
+        Credentials { authorization: Some(bearer(token)), peer: peer.map(|Extension(peer)| peer), hides_rows: false };
     let principal = app.backend.authenticate(&credentials)?;
     let cookie = set_cookie(app.backend.requires_token().then_some(token), &app.site, is_https(&headers));
     Ok(([(SET_COOKIE, cookie)], session(&app.backend, principal)))

@@ -33,14 +33,20 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Takes a sample. It is complete if there is a `viewer`.
-    pub async fn take(backend: &Backend, viewer: Option<&Credentials>, details: &mut Details) -> Result<Self, Failure> {
+    /// Takes a sample. It is complete if there is a `viewer`, and quotes no rows if `hides_rows` is set.
+    pub async fn take(
+        backend: &Backend,
+        viewer: Option<&Credentials>,
+        hides_rows: bool,
+        details: &mut Details,
+    ) -> Result<Self, Failure> {
         let gateway = match backend {
             Backend::Cluster(gateway) => gateway,
             Backend::Local(run) => return Ok(Self::local(&**run)),
         };
         let credentials = gateway.own_credentials().or_else(|| viewer.cloned());
-        let channel = backend.channel(&credentials.ok_or_else(|| Failure::unavailable("the master is not ready"))?)?;
+        let credentials = credentials.ok_or_else(|| Failure::unavailable("the master is not ready"))?;
+        let channel = backend.channel(&Credentials { hides_rows, ..credentials })?;
         let sample =
             if viewer.is_some() { Self::complete(&channel, details).await } else { Self::metrics(&channel).await };
         // All viewers share the result, so one viewer's revoked token must not sign the others out.
@@ -128,7 +134,7 @@ impl Sample {
     }
 }
 
-/// Removes the names of hot keys. They are the topology's data, and the read role sees every sample.
+/// Removes the names of hot keys. They are the topology's data, and only `squall why` shows them.
 fn hide_keys(v1::Scaling { topology, advice, .. }: &mut v1::Scaling) {
     for advice in advice.iter_mut().filter(|it| it.limit() == v1::ScalingLimit::HotKey) {
         advice.limit_text = format!(

@@ -273,6 +273,13 @@ impl From<JiterError> for JsonError {
     }
 }
 
+impl From<JsonError> for squall_types::Message {
+    #[cold]
+    fn from(error: JsonError) -> Self {
+        Self::new("invalid JSON", error)
+    }
+}
+
 impl From<JsonError> for String {
     fn from(error: JsonError) -> Self {
         match error {

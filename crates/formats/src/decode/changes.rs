@@ -3,6 +3,7 @@
 use std::iter::once;
 
 use squall::{Change, DataType, Timestamp, Value};
+use squall_types::Message;
 
 use super::json::Members;
 use super::plan::Plan;
@@ -28,7 +29,7 @@ impl<O: Output> Output for Changed<'_, O> {
         self.out.skipped(time);
     }
 
-    fn rejected(&mut self, record: &[u8], position: String, reason: String) {
+    fn rejected(&mut self, record: &[u8], position: String, reason: Message) {
         self.out.rejected(record, position, reason);
     }
 }
@@ -50,7 +51,10 @@ impl Decoder {
             return self.keyed_message(key, value.unwrap_or_default(), extra, position, out);
         }
 
-        match (key.ok_or_else(|| "the message has no key".to_owned()).and_then(|key| self.message_key(key)), value) {
+        match (
+            key.ok_or_else(|| Message::public("the message has no key")).and_then(|key| self.message_key(key)),
+            value,
+        ) {
             (Err(reason), _) => {
                 let record = value.or(key).unwrap_or_default();
                 let kept = if record.len() > self.plan.max_record_size { KEPT_PREFIX } else { usize::MAX };
@@ -64,7 +68,7 @@ impl Decoder {
     }
 
     /// Returns the key's fields with their values.
-    fn message_key(&self, key: &[u8]) -> Result<Vec<(usize, Value)>, String> {
+    fn message_key(&self, key: &[u8]) -> Result<Vec<(usize, Value)>, Message> {
         let plan = &*self.plan;
         let fields = plan.key.as_deref().unwrap_or_default();
         match fields {
@@ -77,7 +81,7 @@ impl Decoder {
 
         let text = &plan.key_json(key)?;
         let members = Members::parse(text).ok();
-        let convert = |&field: &usize| -> Result<(usize, Value), String> {
+        let convert = |&field: &usize| -> Result<(usize, Value), Message> {
             let (converter, mut names) = (&plan.converters[field], once(&plan.names[field]).chain(&plan.paths[field]));
             let get = if converter.ignores_case { Members::get_any_case } else { Members::get };
             let value = match members.as_ref().map(|members| names.find_map(|name| get(members, name))) {

@@ -1,6 +1,7 @@
 //! Reads fields from the names of folders, such as `year=2026`.
 
 use squall::Value;
+use squall_types::Message;
 
 use super::{Decoder, field_error};
 
@@ -20,7 +21,7 @@ impl Decoder {
     ///
     /// # Errors
     /// Returns the reason if a value does not fit its field.
-    pub fn folder_values(&self, path: &str) -> Result<Vec<(usize, Value)>, String> {
+    pub fn folder_values(&self, path: &str) -> Result<Vec<(usize, Value)>, Message> {
         let read = |(field, key): &(usize, String)| {
             let converter = &self.plan.converters[*field];
             let text = pairs(path).filter(|(own, _)| own == key).last().filter(|(_, text)| !text.is_empty());

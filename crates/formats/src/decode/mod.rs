@@ -27,7 +27,7 @@ use std::{fmt, mem};
 
 use squall::{RecordBatch, Timestamp, Value};
 use squall_component::source::Precompute;
-use squall_types::strip_bom;
+use squall_types::{Message, strip_bom};
 
 use self::coverage::Tally;
 use self::csv::Header;
@@ -87,9 +87,9 @@ pub trait Output {
     /// Receives the event time of a record that the filter dropped.
     fn skipped(&mut self, time: Option<Timestamp>);
     /// Receives a bad record.
-    fn rejected(&mut self, record: &[u8], position: String, reason: String);
+    fn rejected(&mut self, record: &[u8], position: String, reason: Message);
     /// Receives the first bytes of a record that is too large.
-    fn oversized(&mut self, prefix: &[u8], position: String, reason: String) {
+    fn oversized(&mut self, prefix: &[u8], position: String, reason: Message) {
         self.rejected(prefix, position, reason);
     }
 }
@@ -105,12 +105,21 @@ impl Output for RecordBatch {
         self.skip(time);
     }
 
-    fn rejected(&mut self, record: &[u8], position: String, reason: String) {
-        self.reject(record, position, reason);
+    fn rejected(&mut self, record: &[u8], position: String, reason: Message) {
+        self.reject(record, position, reason.to_string());
+        summarize(self, &reason);
     }
 
-    fn oversized(&mut self, prefix: &[u8], position: String, reason: String) {
-        self.reject_truncated(prefix, position, reason);
+    fn oversized(&mut self, prefix: &[u8], position: String, reason: Message) {
+        self.reject_truncated(prefix, position, reason.to_string());
+        summarize(self, &reason);
+    }
+}
+
+/// Gives the last rejected record of a batch the summary of its reason.
+fn summarize(batch: &mut RecordBatch, reason: &Message) {
+    if let Some(summary) = reason.summary() {
+        batch.set_rejected_summary(summary);
     }
 }
 
@@ -148,7 +157,7 @@ impl Output for Discard {
 
     fn skipped(&mut self, _: Option<Timestamp>) {}
 
-    fn rejected(&mut self, _: &[u8], _: String, _: String) {}
+    fn rejected(&mut self, _: &[u8], _: String, _: Message) {}
 }
 
 impl Clone for Decoder {
@@ -296,7 +305,11 @@ impl Decoder {
         out: &mut impl Output,
     ) {
         if bytes.len() > self.plan.max_record_size {
-            return out.oversized(&bytes[..bytes.len().min(KEPT_PREFIX)], position(), self.plan.too_large());
+            return out.oversized(
+                &bytes[..bytes.len().min(KEPT_PREFIX)],
+                position(),
+                Message::public(self.plan.too_large()),
+            );
         }
 
         self.set_extra(extra);
@@ -307,7 +320,7 @@ impl Decoder {
             }
             // An empty change event is a tombstone, and has no schema.
             Some(schemas) if !(bytes.is_empty() && format.is_debezium()) => {
-                schemas.read(bytes, &self.plan.selection).and_then(|payload| match payload {
+                schemas.read(bytes, &self.plan.selection).map_err(Message::from).and_then(|payload| match payload {
                     Payload::Text(text) => self.text_message(key, text, out),
                     Payload::Tree(event, schema) if format.is_debezium() => {
                         self.debezium(&event.to_json(), schema.as_deref(), key, out)
@@ -380,12 +393,16 @@ impl Decoder {
             let dropped = chunk.oversized.as_deref().filter(|_| index == 0);
             let result = if dropped.is_some() || bytes.len() > self.plan.max_record_size {
                 let prefix = dropped.unwrap_or(&bytes[..bytes.len().min(KEPT_PREFIX)]);
-                out.oversized(prefix, format!("{}:{}", chunk.name, record.line), self.plan.too_large());
+                out.oversized(
+                    prefix,
+                    format!("{}:{}", chunk.name, record.line),
+                    Message::public(self.plan.too_large()),
+                );
                 Ok(())
             } else if self.plan.format == Format::Bytes {
                 emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
             } else if let Some(defect) = record.defect {
-                Err(defect.reason().to_owned())
+                Err(Message::public(defect.reason()))
             } else if let Err(reason) = &folders {
                 Err(reason.clone())
             } else {
@@ -425,16 +442,18 @@ impl Decoder {
         self.plan.presence.input_warnings()
     }
 
-    fn bad_encoding(&self) -> String {
+    fn bad_encoding(&self) -> Message {
         let name = self.plan.encoding.unwrap_or(encoding_rs::UTF_8).name();
-        format!("the text is not valid {name}; set `encoding` to the input's encoding, such as \"windows-1252\"")
+        Message::public(format!(
+            "the text is not valid {name}; set `encoding` to the input's encoding, such as \"windows-1252\""
+        ))
     }
 
     #[inline]
     fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
             #[cfg(feature = "avro")]
-            Format::Avro if text.starts_with(crate::schema::BAD_RECORD) => Err(text[1..].to_owned()),
+            Format::Avro if text.starts_with(crate::schema::BAD_RECORD) => Err(text[1..].into()),
             Format::DebeziumJson | Format::DebeziumAvro => self.debezium(text, None, None, out),
             Format::Json | Format::Avro | Format::Protobuf => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
@@ -473,7 +492,7 @@ impl Decoder {
             let mut ranges = plan.slots[field].iter().map(|&slot| &slots[slot]);
             ranges.find(|range| range.start < range.end && text.as_bytes()[range.start] != b'n')
         };
-        let convert = |field: usize, converter: &Converter, value: &mut Value| -> Decoded {
+        let convert = |field: usize, converter: &Converter, value: &mut Value| -> Converted {
             match find(field).and_then(|range| text.get(range.clone())) {
                 Some(json) if converter.common_cell(json, value) => {}
                 json => *value = converter.any_json(json, !is_simple)?,
@@ -516,7 +535,7 @@ impl Decoder {
         if file_header.is_some() && ((header.width > 1 && text == header.line) || cells.is_blank()) {
             return Ok(());
         }
-        header.check(&cells)?;
+        header.check(&cells).map_err(|reason| Message::new("the number of columns is wrong", reason))?;
         if let Some(inspection) = &self.plan.inspection {
             inspection.row(&cells, &mut self.unusual);
         }
@@ -541,7 +560,10 @@ fn names_in(record: &str) -> Vec<String> {
 }
 
 /// The error is the reason for rejecting the record.
-type Decoded = Result<(), String>;
+type Decoded = Result<(), Message>;
+
+/// The error says why a value does not fit its field.
+type Converted = Result<(), String>;
 
 /// Converts the used fields of a record with `convert`, and passes the row to `out` unless the filter drops it.
 #[inline]
@@ -563,7 +585,7 @@ fn emit_in_place(
     row: &mut [Value],
     order: &mut Order,
     out: &mut impl Output,
-    mut convert: impl FnMut(usize, &Converter, &mut Value) -> Decoded,
+    mut convert: impl FnMut(usize, &Converter, &mut Value) -> Converted,
 ) -> Decoded {
     fill(plan, row, &plan.early, &mut convert)?;
     if let Some(local_times) = &plan.local_times {
@@ -588,13 +610,13 @@ fn fill(
     plan: &Plan,
     row: &mut [Value],
     fields: &[usize],
-    convert: &mut impl FnMut(usize, &Converter, &mut Value) -> Decoded,
+    convert: &mut impl FnMut(usize, &Converter, &mut Value) -> Converted,
 ) -> Decoded {
     for &field in fields {
         let (converter, value) = (&plan.converters[field], &mut row[field]);
         match convert(field, converter, value) {
             Ok(()) if converter.required && value.is_null() => {
-                return Err(field_error(plan, field, "a value is required, but it is missing or null"));
+                return Err(missing_value(plan, field));
             }
             Ok(()) => {}
             Err(_) if converter.is_lenient => *value = Value::Null,
@@ -615,6 +637,12 @@ fn passes(plan: &Plan, row: &[Value], out: &mut impl Output) -> bool {
 }
 
 #[cold]
-fn field_error(plan: &Plan, field: usize, reason: &str) -> String {
-    format!("field `{}`: {reason}", plan.names[field])
+fn field_error(plan: &Plan, field: usize, reason: &str) -> Message {
+    let name = &plan.names[field];
+    Message::new(format!("field `{name}` has an invalid value"), format!("field `{name}`: {reason}"))
+}
+
+#[cold]
+fn missing_value(plan: &Plan, field: usize) -> Message {
+    Message::public(format!("field `{}`: a value is required, but it is missing or null", plan.names[field]))
 }

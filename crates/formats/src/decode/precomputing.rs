@@ -4,6 +4,7 @@ use std::mem;
 
 use squall::{Timestamp, Value};
 use squall_component::source::Precompute;
+use squall_types::Message;
 
 use super::{Filter, Output};
 
@@ -65,12 +66,12 @@ impl<O: Output> Output for Precomputing<'_, O> {
         self.out.skipped(time);
     }
 
-    fn rejected(&mut self, record: &[u8], position: String, reason: String) {
+    fn rejected(&mut self, record: &[u8], position: String, reason: Message) {
         self.has_passed = false;
         self.out.rejected(record, position, reason);
     }
 
-    fn oversized(&mut self, prefix: &[u8], position: String, reason: String) {
+    fn oversized(&mut self, prefix: &[u8], position: String, reason: Message) {
         self.out.oversized(prefix, position, reason);
     }
 }

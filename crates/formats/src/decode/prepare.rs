@@ -67,7 +67,9 @@ impl Decoder {
         let plan = &*self.plan;
         let events = events.filter_map(|event| simdutf8::basic::from_utf8(event).ok());
         match plan.decimals.survey(events, &plan.converters) {
-            Err((field, cause)) if plan.holds => Err(RegistryError::setup(field_error(plan, field, &cause))),
+            Err((field, cause)) if plan.holds => {
+                Err(RegistryError::setup(field_error(plan, field, &cause).into_text()))
+            }
             _ => Ok(()),
         }
     }

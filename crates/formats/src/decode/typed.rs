@@ -1,10 +1,13 @@
 //! Converts rows whose values already have types, as in Parquet, Avro and Protobuf, to the declared fields.
 
 use squall::{DataType, Timestamp, Value};
+use squall_types::Message;
 
 use super::csv::Header;
 use super::direct::set;
-use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit, emit_in_place, field_error, names_in, passes};
+use super::{
+    Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit, emit_in_place, field_error, names_in, passes,
+};
 use crate::convert::{Converter, time};
 use crate::schema::{Payload, Selection, Tree};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
@@ -85,10 +88,8 @@ impl Decoder {
         let size = || (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum::<usize>();
         let is_too_large = max_bytes > plan.max_record_size && size() > plan.max_record_size;
         let result = if is_too_large {
-            Err(format!(
-                "the record is larger than {}; raise `max_record_size`",
-                crate::Size(plan.max_record_size as u64)
-            ))
+            let limit = crate::Size(plan.max_record_size as u64);
+            Err(Message::public(format!("the record is larger than {limit}; raise `max_record_size`")))
         } else {
             emit_in_place(
                 plan,
@@ -168,7 +169,7 @@ impl Decoder {
 
 /// Like [`convert`], but writes a number, a time or a text of the field's type straight into `slot`.
 #[inline(always)]
-fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Decoded {
+fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Converted {
     match (value, converter.data_type) {
         (Value::Int(number), DataType::Int) => set(slot, || Value::Int(*number)),
         (Value::Float(number), DataType::Float) => set(slot, || Value::Float(*number)),

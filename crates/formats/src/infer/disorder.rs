@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use squall::{DataType, Timestamp, Value};
+use squall_types::Message;
 
 use crate::{DecodeOptions, Decoder, Output, Pushdown, Reader, Step};
 
@@ -49,7 +50,7 @@ impl Output for Meter {
 
     fn skipped(&mut self, _: Option<Timestamp>) {}
 
-    fn rejected(&mut self, _: &[u8], _: String, _: String) {}
+    fn rejected(&mut self, _: &[u8], _: String, _: Message) {}
 }
 
 impl Disorder {

@@ -360,8 +360,8 @@ pub fn read_all(path: &Path, options: &DecodeOptions) -> Result<Vec<Vec<Value>>,
 
         fn skipped(&mut self, _: Option<Timestamp>) {}
 
-        fn rejected(&mut self, _: &[u8], position: String, reason: String) {
-            self.1.get_or_insert(ReadError::Content { position, reason });
+        fn rejected(&mut self, _: &[u8], position: String, reason: squall_types::Message) {
+            self.1.get_or_insert(ReadError::Content { position, reason: reason.into_text() });
         }
     }
 

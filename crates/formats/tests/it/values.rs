@@ -172,7 +172,7 @@ impl Output for Calls {
         self.0.push(format!("skipped {:?}", time.map(Timestamp::micros)));
     }
 
-    fn rejected(&mut self, _: &[u8], position: String, _: String) {
+    fn rejected(&mut self, _: &[u8], position: String, _: squall_types::Message) {
         self.0.push(format!("rejected {position}"));
     }
 }

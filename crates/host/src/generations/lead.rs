@@ -152,6 +152,8 @@ impl Lead {
             }
             Err(failure) => {
                 tracing::warn!("rolling back to the latest checkpoint: {}", failure.cause);
+                let line = format!("rolling back to the latest checkpoint: {}", failure.public_cause);
+                squall_component::public_log::write(tracing::Level::WARN, &line);
                 Some(duty::backoff(self.status.borrow().failures().count, failure.origin == Origin::Peer))
             }
         }

@@ -7,6 +7,7 @@ use squall_component::health::Issue;
 use squall_proto::v1;
 use squall_runtime::PEER_LOST;
 use squall_runtime::checkpoint::{CheckpointStats, CoordinatorHandle};
+use squall_types::Message;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId};
 use tokio::time::Instant;
 
@@ -33,17 +34,22 @@ pub(super) enum Origin {
 pub(super) struct Failure {
     pub origin: Origin,
     pub cause: String,
+    /// The cause for those who may not see rows.
+    pub public_cause: String,
     next_step: &'static str,
 }
 
 impl Failure {
     pub(super) fn slot_lost(slot: &SlotId) -> Self {
-        Self { origin: Origin::Peer, cause: format!("{PEER_LOST} to slot {slot}"), next_step: "" }
+        let cause = format!("{PEER_LOST} to slot {slot}");
+        Self { origin: Origin::Peer, public_cause: cause.clone(), cause, next_step: "" }
     }
 
     pub(super) fn in_slot(slot: &SlotId, cause: &str) -> Self {
         let origin = if cause.starts_with(PEER_LOST) { Origin::Peer } else { Origin::Component };
-        Self { origin, cause: format!("slot {slot}: {cause}"), next_step: "" }
+        let summary = if origin == Origin::Peer { PEER_LOST } else { "a task failed" };
+        let public_cause = Message::with_hidden_details(&format!("slot {slot}: {summary}"));
+        Self { origin, cause: format!("slot {slot}: {cause}"), public_cause, next_step: "" }
     }
 
     pub(super) fn brief(&self) -> String {
@@ -54,7 +60,9 @@ impl Failure {
 impl From<CheckpointError> for Failure {
     fn from(error: CheckpointError) -> Self {
         let origin = Origin::Store { permanent: error.is_permanent() };
-        Self { origin, cause: format!("{}: {error}", error.code()), next_step: error.next_step() }
+        let code = error.code();
+        let public_cause = Message::with_hidden_details(&format!("{code}: a checkpoint cannot be saved or restored"));
+        Self { origin, cause: format!("{code}: {error}"), public_cause, next_step: error.next_step() }
     }
 }
 
@@ -177,6 +185,7 @@ impl Status {
         if let Failures { count, last: Some(last), .. } = self.failures() {
             (stats.failures, stats.last_error, stats.next_step) = (count, last.brief(), last.next_step.to_owned());
             stats.permanent = last.origin == Origin::Store { permanent: true };
+            stats.public_error = last.public_cause;
         }
         if let Some(last) = self.streak.crash_loop(Instant::now())
             && !stats.permanent
@@ -184,6 +193,7 @@ impl Status {
         {
             (stats.failures, stats.last_error) = (self.streak.count, last.brief());
             last.next_step.clone_into(&mut stats.next_step);
+            stats.public_error.clone_from(&last.public_cause);
         }
         if let Some((since, reason)) = &self.waiting {
             (stats.waiting_for, stats.waiting_ms) = (reason.clone(), millis(since.elapsed()));
@@ -212,6 +222,7 @@ mod tests {
             assert_eq!(status.stats().unwrap().failures, reported);
         }
         assert!(status.stats().unwrap().last_error.contains("bad row"));
+        assert!(status.stats().unwrap().public_error.contains("a task failed (details hidden"));
         assert!(status.streak.crash_loop(Instant::now() + STREAK_GAP).is_none());
     }
 }

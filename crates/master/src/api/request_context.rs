@@ -17,11 +17,13 @@ pub(crate) struct RequestContext {
     pub stale: bool,
     /// The id to use if the caller sent none. Set for calls that are routed to the leader.
     pub request: Option<RequestId>,
+    /// Set if the caller has asked for responses that quote no rows, whatever its role.
+    pub hides_rows: bool,
 }
 
 impl RequestContext {
     /// Returns `true` if the caller may see the data that flows through topologies, as with `squall tap`.
     pub(crate) fn sees_rows(&self) -> bool {
-        self.caller.require_role(Role::Operate).is_ok()
+        !self.hides_rows && self.caller.require_role(Role::Operate).is_ok()
     }
 }

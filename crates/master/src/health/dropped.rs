@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use squall_control::leader::cells::DROPPED_KEY;
 use squall_control::leader::trial::ack_deadline;
 use squall_control::{Deployed, State};
 use squall_proto::live::{declared_name, reaches_sink};
 use squall_proto::v1;
-use squall_types::codes;
 use squall_types::topology::Checked;
+use squall_types::{Message, codes};
 
 use super::progress::after_colon;
 use crate::health::issues::amber;
@@ -25,8 +26,31 @@ pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v
     drops.into_iter().map(|(cause, next_step)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step)).collect()
 }
 
+/// An issue of a finished topology. It is stored as a JSON array.
+#[derive(Serialize, Deserialize)]
+struct SavedIssue(
+    /// The cause.
+    String,
+    /// The next step.
+    String,
+    /// The cause for callers that may not see rows. Release 0.5 stored none.
+    #[serde(default)]
+    Option<String>,
+);
+
 /// Returns the value of [`DROPPED_KEY`] for a topology that is about to finish.
 pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
+    let public = last_issues(topology, &view.clone().for_caller(false));
+
+    let mut issues = Vec::new();
+    for ((cause, next_step), (public_cause, _)) in last_issues(topology, view).into_iter().zip(public) {
+        issues.push(SavedIssue(cause, next_step, Some(public_cause)));
+    }
+    serde_json::json!(issues).to_string().into_bytes()
+}
+
+/// Returns the cause and the next step of each issue that outlives the topology's slots.
+fn last_issues(topology: &Deployed, view: &View) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     if let Some(progress) = view.progress_of(topology) {
         pairs.extend(concerns(topology, progress).into_iter().map(|it| (it.cause, it.next_step)));
@@ -36,16 +60,30 @@ pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
             pairs.extend(component.issues.iter().map(|it| (format!("{id}: {}", it.cause), it.next_step.clone())));
         }
     }
-    serde_json::json!(pairs).to_string().into_bytes()
+    pairs
 }
 
 /// Returns the issues that a topology had when it finished.
-pub(super) fn saved(state: &State, topology: &Deployed) -> Vec<v1::Concern> {
+pub(super) fn saved(state: &State, topology: &Deployed, sees_rows: bool) -> Vec<v1::Concern> {
     let cell = state.topology_cell(topology.name(), DROPPED_KEY).filter(|_| topology.is_finished());
-    let pairs: Option<Vec<(String, String)>> = cell.and_then(|cell| serde_json::from_slice(&cell.value).ok());
+    let issues = cell.map(|cell| read_saved(&cell.value, sees_rows));
     let subject = format!("topology {}", topology.name());
     let concern = |(cause, next_step): (String, String)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step);
-    pairs.into_iter().flatten().map(concern).collect()
+    issues.into_iter().flatten().map(concern).collect()
+}
+
+/// Returns the cause and the next step of each issue in a value of [`DROPPED_KEY`].
+fn read_saved(value: &[u8], sees_rows: bool) -> Vec<(String, String)> {
+    let mut pairs = Vec::new();
+    for SavedIssue(cause, next_step, public_cause) in serde_json::from_slice::<Vec<_>>(value).unwrap_or_default() {
+        let cause = match public_cause {
+            _ if sees_rows => cause,
+            Some(public_cause) => public_cause,
+            None => Message::with_hidden_details("it had an issue when it finished"),
+        };
+        pairs.push((cause, next_step));
+    }
+    pairs
 }
 
 /// Returns the cause and the next step of each issue. `replays` is `false` if failed tuples never reach their spout.
@@ -131,6 +169,15 @@ mod tests {
         let components = [(id.to_owned(), ComponentProgress { is_spout: id == "in", ..it })].into();
         let progress = VersionProgress { components, ..VersionProgress::default() };
         drops(topology, replays, &progress).into_iter().map(|(cause, _)| cause).collect()
+    }
+
+    #[test]
+    fn a_saved_cause_is_hidden_unless_it_has_a_public_form() {
+        let stored = br#"[["rejected CARD-1", "fix"], ["rejected CARD-2", "fix", "rejected"]]"#;
+        let causes = |sees_rows| Vec::from_iter(read_saved(stored, sees_rows).into_iter().map(|(cause, _)| cause));
+
+        assert_eq!(causes(true), ["rejected CARD-1", "rejected CARD-2"]);
+        assert_eq!(causes(false), [&*Message::with_hidden_details("it had an issue when it finished"), "rejected"]);
     }
 
     const SEVEN: Count = Count { total: 7, since: Some(Duration::from_secs(60)) };

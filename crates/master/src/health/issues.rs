@@ -7,7 +7,7 @@ use squall_control::leader::{SlotReport, SlotReports};
 use squall_control::{Audit, Deployed, Event, EventKind, Line, RollbackReason, State, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis, WorkerName};
-use squall_types::{Code, codes};
+use squall_types::{Code, Message, codes};
 
 use crate::soft_state::Roots;
 
@@ -79,7 +79,7 @@ pub(crate) fn losses(state: &State, now: UnixMillis, only: Option<&TopologyName>
 }
 
 /// Reports each topology whose latest upgrade was recently rolled back.
-pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
+pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>, sees_rows: bool) -> Vec<v1::Concern> {
     let mut latest: BTreeMap<&TopologyName, String> = BTreeMap::new();
     let expired = last_expired(state, now);
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
@@ -90,7 +90,8 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
                 Some(UpgradeStep::Undo(RollbackReason::Manual | RollbackReason::Killed)) | None => {
                     _ = latest.remove(name);
                 }
-                Some(UpgradeStep::Undo(_)) => _ = latest.insert(name, event.text()),
+                Some(UpgradeStep::Undo(_)) if sees_rows => _ = latest.insert(name, event.text()),
+                Some(UpgradeStep::Undo(_)) => _ = latest.insert(name, event.redacted_text()),
                 Some(UpgradeStep::Drain | UpgradeStep::Transfer | UpgradeStep::Switch | UpgradeStep::Finish) => {}
             },
             EventKind::TopologySubmitted { name, .. } => _ = latest.remove(name),
@@ -109,7 +110,7 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
 }
 
 /// Reports a quarantined worker, if the leader has moved stuck topologies off it.
-pub(crate) fn healed(state: &State, name: &WorkerName) -> Option<v1::Concern> {
+pub(crate) fn healed(state: &State, name: &WorkerName, sees_rows: bool) -> Option<v1::Concern> {
     // The leader records its moves directly after the quarantine.
     let mut moved = None;
     for event in state.events_since(state.oldest_event()).into_iter().flatten() {
@@ -123,6 +124,7 @@ pub(crate) fn healed(state: &State, name: &WorkerName) -> Option<v1::Concern> {
     }
 
     let (topology, cause) = moved?;
+    let cause = if sees_rows { cause.as_str() } else { Message::HIDDEN };
     let cause = format!("the worker is quarantined, because {topology} made no progress on it: {cause}");
     let next_step = format!("repair the worker, then run: squall undrain {name}; squall balance moves work back to it");
     Some(amber(format!("worker {name}"), codes::WORKER_AMBER, cause, next_step))
@@ -163,8 +165,8 @@ pub(crate) fn is_down_everywhere(topology: &Deployed, reported: &SlotReports) ->
 }
 
 /// Reports recent state losses and failed upgrades, for one topology or for all.
-pub(crate) fn recent(state: &State, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
-    [losses(state, now, only), undone(state, now, only)].concat()
+pub(crate) fn recent(state: &State, now: UnixMillis, only: Option<&TopologyName>, sees_rows: bool) -> Vec<v1::Concern> {
+    [losses(state, now, only), undone(state, now, only, sees_rows)].concat()
 }
 
 /// Reports a topology if at least 10% of its finished tuples failed.

@@ -63,13 +63,14 @@ pub(crate) fn topology_issues(
     only: Option<&TopologyName>,
 ) -> Vec<v1::Concern> {
     let is_selected = |name: &str| only.is_none_or(|only| only.as_str() == name);
+    let sees_rows = !view.hides_rows;
     let slot_issues = view.concerns.values().flatten().filter(|it| topology_of(it).is_some_and(is_selected));
     let mut concerns: Vec<_> = slot_issues.cloned().collect();
     concerns.extend(components::concerns(state, view, only));
     concerns.extend(progress::tuples(state, view, only));
     for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
         concerns.extend(silence::concern(topology, view));
-        concerns.extend(dropped::saved(state, topology));
+        concerns.extend(dropped::saved(state, topology, sees_rows));
         if let Some(measured) = view.progress_of(topology) {
             concerns.extend(dropped::concerns(topology, measured));
             concerns.extend(progress::lag(topology, measured));
@@ -77,9 +78,9 @@ pub(crate) fn topology_issues(
     }
     concerns.extend(view.blocked.iter().filter(|it| is_selected(it.topology.as_str())).map(blocked));
     concerns.extend(restored::concern(state, only));
-    concerns.extend(rollouts::concerns(state, only));
+    concerns.extend(rollouts::concerns(state, only, sees_rows));
     concerns.extend(isolated::concerns(state, view, now, only));
-    concerns.extend(recent(state, now, only));
+    concerns.extend(recent(state, now, only, sees_rows));
     concerns
 }
 
@@ -171,7 +172,8 @@ impl ClusterSnapshot<'_> {
 
     /// Reports the issues of running topologies, changes that workers do not apply, and wrong clocks.
     fn progress_issues(&self) -> Vec<v1::Concern> {
-        let Some(view) = self.view else { return recent(self.state, self.now, None) };
+        // Only a view says whether the caller may see rows.
+        let Some(view) = self.view else { return recent(self.state, self.now, None, false) };
         [topology_issues(self.state, view, self.now, None), progress::workers_behind(view), view.clocks.clone()]
             .concat()
     }
@@ -317,7 +319,9 @@ impl ClusterSnapshot<'_> {
                 WorkerStatus::Open | WorkerStatus::Unreported | WorkerStatus::Draining => return None,
                 WorkerStatus::Left if !in_use => return None,
                 WorkerStatus::Quarantined if blame::explains_quarantine(seen) => return None,
-                WorkerStatus::Quarantined if let Some(issue) = issues::healed(self.state, name) => return Some(issue),
+                WorkerStatus::Quarantined if let Some(issue) = issues::healed(self.state, name, !view.hides_rows) => {
+                    return Some(issue);
+                }
                 WorkerStatus::Quarantined => format!(
                     "check the worker's log, network and load for why it keeps disconnecting; after \
                      fixing the cause: squall undrain {name}"

@@ -4,8 +4,8 @@ use squall_control::State;
 use squall_control::registry::{SecretUse, UseStage};
 use squall_proto::v1;
 use squall_proto::v1::secret_use::State as UseState;
-use squall_types::Code;
 use squall_types::cluster::TopologyName;
+use squall_types::{Code, Message};
 
 use super::issues::amber;
 
@@ -32,7 +32,7 @@ pub(crate) fn describe(state: &State, name: &TopologyName, used: &SecretUse) -> 
 }
 
 /// Returns the issues of all topologies, or of one.
-pub(super) fn concerns(state: &State, only: Option<&TopologyName>) -> Vec<v1::Concern> {
+pub(super) fn concerns(state: &State, only: Option<&TopologyName>, sees_rows: bool) -> Vec<v1::Concern> {
     let mut concerns = Vec::new();
     for (secret, rollout) in state.rollouts() {
         for (name, used) in rollout.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
@@ -40,7 +40,8 @@ pub(super) fn concerns(state: &State, only: Option<&TopologyName>) -> Vec<v1::Co
             let described = describe(state, name, used);
 
             if described.state() == UseState::Failed {
-                let cause = format!("it returned to the previous value of secret {secret}: {}", described.cause);
+                let reason = if sees_rows { described.cause.as_str() } else { Message::HIDDEN };
+                let cause = format!("it returned to the previous value of secret {secret}: {reason}");
                 let next_step = format!(
                     "run `squall secrets set {secret}` with the right value, or with the same one once the server accepts it"
                 );

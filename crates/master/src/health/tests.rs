@@ -312,7 +312,7 @@ fn a_topology_does_not_inherit_the_issues_of_an_earlier_one_with_its_name() {
     history.steps("words", UpgradeStep::Undo(RollbackReason::Lost(slot("w1", 1))));
     let concerns = |history: &History| {
         let (state, now) = (&history.state, history.now);
-        (losses(state, now, None).len(), undone(state, now, None).len())
+        (losses(state, now, None).len(), undone(state, now, None, true).len())
     };
     assert_eq!(concerns(&history), (1, 1));
     history.done(Command::Kill { name: topology("words"), wait: Some(Duration::ZERO) });

@@ -63,8 +63,8 @@ pub(crate) enum LeaderMessage {
     /// A daemon was rejected, with the given reason, because a later incarnation is registered.
     Rejected(WorkerName, String),
     View(oneshot::Sender<View>),
-    /// Requests slot metrics for one topology or for all.
-    SlotMetrics(Option<TopologyName>, oneshot::Sender<SlotMetrics>),
+    /// Requests slot metrics for one topology or for all. The flag is set if their text may quote rows.
+    SlotMetrics(Option<TopologyName>, bool, oneshot::Sender<SlotMetrics>),
 }
 
 /// A handle to the leader's shell, valid for one term.
@@ -96,14 +96,14 @@ impl LeaderHandle {
         self.call(|reply| LeaderMessage::Attached(attached, reply)).await
     }
 
-    /// Returns a snapshot of the leader's soft state.
+    /// Returns a snapshot of the leader's soft state. It may quote rows: see [`View::for_caller`].
     pub(crate) async fn view(&self) -> Answer<View> {
         self.call(LeaderMessage::View).await
     }
 
-    /// Returns slot metrics for one topology or for all.
-    pub(crate) async fn slot_metrics(&self, topology: Option<TopologyName>) -> Answer<SlotMetrics> {
-        self.call(|reply| LeaderMessage::SlotMetrics(topology, reply)).await
+    /// Returns slot metrics for one topology or for all. Their text quotes no rows unless the caller `sees_rows`.
+    pub(crate) async fn slot_metrics(&self, topology: Option<TopologyName>, sees_rows: bool) -> Answer<SlotMetrics> {
+        self.call(|reply| LeaderMessage::SlotMetrics(topology, sees_rows, reply)).await
     }
 
     /// Waits, for at most [`PLAN_TIMEOUT`], until a plan for the current state has been applied.

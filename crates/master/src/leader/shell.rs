@@ -187,9 +187,9 @@ impl Shell {
                 self.step();
                 let _ = reply.send(self.view());
             }
-            LeaderMessage::SlotMetrics(topology, reply) => {
+            LeaderMessage::SlotMetrics(topology, sees_rows, reply) => {
                 self.step();
-                let _ = reply.send(self.slot_metrics(topology.as_ref()));
+                let _ = reply.send(self.slot_metrics(topology.as_ref(), sees_rows));
             }
         }
     }
@@ -282,10 +282,21 @@ impl Shell {
         Evidence { reported, issues: &self.issues, daemons: &self.daemons, metrics }
     }
 
-    fn slot_metrics(&self, topology: Option<&TopologyName>) -> SlotMetrics {
+    fn slot_metrics(&self, topology: Option<&TopologyName>, sees_rows: bool) -> SlotMetrics {
         let state = self.core.read();
         let slots = state.slots().iter().filter(|(_, name)| topology.is_none_or(|wanted| wanted == *name));
-        self.stats.of(Instant::now(), slots, self.leader.reports(), |worker| self.streams.contains(worker))
+        let is_linked = |worker: &WorkerName| self.streams.contains(worker);
+        if sees_rows {
+            return self.stats.of(Instant::now(), slots, self.leader.reports(), is_linked);
+        }
+
+        let mut reported = self.leader.reports().clone();
+        reported.hide_rows();
+        let mut metrics = self.stats.of(Instant::now(), slots, &reported, is_linked);
+        for stats in &mut metrics.slots {
+            stats.hide_rows();
+        }
+        metrics
     }
 
     fn view(&self) -> View {
@@ -294,6 +305,7 @@ impl Shell {
         let workers = with_context(&self.core, self.began, |cx| self.leader.workers(cx));
         let bucket = self.core.bucket_files.lock().issue(now);
         View {
+            hides_rows: false,
             workers,
             reported: self.leader.reports().clone(),
             concerns: self.issues.clone(),

@@ -30,7 +30,7 @@ pub(super) async fn keep(core: Arc<Core>, metrics: Metrics) {
         rounds.tick().await;
         let leading = core.leading.borrow().clone();
         let (view, slots) = match leading {
-            Some(leading) => (leading.view().await.ok(), leading.slot_metrics(None).await.ok()),
+            Some(leading) => (leading.view().await.ok(), leading.slot_metrics(None, true).await.ok()),
             None => (None, None),
         };
         set(&core, &metrics, view.as_ref());

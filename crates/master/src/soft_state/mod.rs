@@ -3,6 +3,7 @@
 mod applied;
 mod flows;
 mod lag;
+mod privacy;
 mod progress;
 mod samples;
 mod stats;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use squall_proto::live::REJECTION_METRIC;
+use squall_proto::live::{PUBLIC_REJECTION_METRIC, REJECTION_METRIC};
 use squall_proto::v1;
 use squall_types::cluster::SlotId;
 use tokio::time::Instant;
@@ -151,6 +151,8 @@ pub(crate) struct ComponentProgress {
     pub stuck_for: Duration,
     /// The first line of the reason for the last rejected record. Further lines, such as a traceback, are left out.
     pub last_rejection: String,
+    /// The form of `last_rejection` for callers that may not see rows. Empty if the slot sends none.
+    pub public_rejection: String,
     /// The time since the last success, or since the first sample.
     pub since_success: Duration,
     /// The time from the first to the last failure since the last success.
@@ -198,6 +200,7 @@ impl ComponentProgress {
         self.stuck_for = self.stuck_for.max(other.stuck_for);
         if self.last_rejection.is_empty() {
             self.last_rejection = other.last_rejection;
+            self.public_rejection = other.public_rejection;
         }
         self.since_success = self.since_success.min(other.since_success);
         self.failing_for = self.failing_for.max(other.failing_for);
@@ -323,6 +326,7 @@ impl ComponentHistory {
             lag_growth: self.lag.growth(stats),
             stuck_for: now.duration_since(self.taken.1),
             last_rejection: stats.texts.get(REJECTION_METRIC).and_then(|it| it.lines().next()).unwrap_or("").to_owned(),
+            public_rejection: stats.texts.get(PUBLIC_REJECTION_METRIC).cloned().unwrap_or_default(),
             since_success: now.duration_since(self.succeeded_at),
             failing_for: self.failing.map_or(Duration::ZERO, |(first, last)| last.duration_since(first)),
             since_failure: self.failing.map(|(_, last)| now.duration_since(last)),

@@ -45,6 +45,8 @@ pub(crate) struct DaemonReport {
 /// A snapshot of the leader's unreplicated state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct View {
+    /// Whether the view is for a caller that may not see rows. Issues then quote no stored text of slots either.
+    pub hides_rows: bool,
     pub workers: BTreeMap<WorkerName, WorkerView>,
     /// The latest slot reports.
     pub reported: SlotReports,

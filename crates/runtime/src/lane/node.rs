@@ -391,6 +391,10 @@ impl Node {
             errors.backtrace = backtrace;
             errors.failures
         };
+        if panic || should_log(failures) {
+            squall_component::public_log::call_failed(&self.component, self.outputs.task_ids[task], panic);
+        }
+
         let (component, task) = (&self.component, self.outputs.task_ids[task].get());
         if panic {
             tracing::error!(%component, task, error = what, "a task panicked");

@@ -17,7 +17,7 @@ use squall_component::sink::{
 use squall_component::source::{BacklogMeter, Shared};
 use squall_component::store::Store;
 use squall_component::task::TaskInfo;
-use squall_types::{Anchor, Batch, EdgeId, Mark, Schema, TaskId, Timestamp, Value};
+use squall_types::{Anchor, Batch, EdgeId, Mark, Message, Schema, TaskId, Timestamp, Value};
 use tokio::time::sleep_until;
 
 use super::chain::Chain;
@@ -193,8 +193,8 @@ impl SinkHead {
             if task.failed || task.link.progress().retrying {
                 task.health.clear();
             } else if waited_ns >= nanos(task.limits.max_age).saturating_add(OVERDUE_NS) {
-                task.health
-                    .problem("the sink has committed nothing for over 10 s; its target is slow or not answering");
+                let cause = "the sink has committed nothing for over 10 s; its target is slow or not answering";
+                task.health.problem_with(&Message::public(cause));
             }
         }
         if is_slow {
@@ -425,7 +425,8 @@ impl Lane<SinkHead> {
         self.chain.nodes[0].metrics.tasks()[index].failed += rows;
         // With checkpoints nothing is lost, because the next generation writes these rows.
         if self.checkpoints.is_none() && (rows > tracked || rows > 0 && self.is_stopping()) {
-            task.health.fatal(&format!("the sink stopped with {rows} rows that it had not written"));
+            task.health
+                .fatal_with(&Message::public(format!("the sink stopped with {rows} rows that it had not written")));
         }
     }
 

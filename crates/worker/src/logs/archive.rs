@@ -50,7 +50,7 @@ fn move_logs(store: &Store, number: u16, archive: &Path) -> io::Result<()> {
     make_private(&store.archived_logs())?;
     for entry in fs::read_dir(store.slot(number))? {
         let entry = entry?;
-        if [slot::STDOUT, slot::STDERR].iter().any(|log| entry.file_name().to_string_lossy().starts_with(log)) {
+        if slot::LOGS.iter().any(|log| entry.file_name().to_string_lossy().starts_with(log)) {
             fs::rename(entry.path(), archive.join(entry.file_name()))?;
         }
     }

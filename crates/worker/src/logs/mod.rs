@@ -1,4 +1,4 @@
-//! Rotates the stdout and stderr logs of slots and serves them to the leader.
+//! Rotates the logs of slots and serves them to the leader.
 
 pub(crate) mod archive;
 mod reader;
@@ -22,10 +22,10 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
 }
 
-/// Rotates the stdout and stderr logs that exceed `bytes`, and keeps `kept` older files of each. The worker must do
+/// Rotates the logs that exceed `bytes`, and keeps `kept` older files of each. The worker must do
 /// this because a process that exits immediately cannot rotate its own logs.
 pub(crate) fn rotate_if_large(folder: &Path, (bytes, kept): (u64, u32)) {
-    for name in [slot::STDOUT, slot::STDERR] {
+    for name in slot::LOGS {
         let log = folder.join(name);
         if std::fs::symlink_metadata(&log).is_ok_and(|it| it.len() > bytes)
             && let Err(error) = rotate(&log, kept)

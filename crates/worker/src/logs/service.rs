@@ -35,6 +35,19 @@ const MAX_TAIL_LINES: u32 = 100_000;
 /// A chunk of `tail` ends with the line that reaches this size, which keeps it far below gRPC's limit of 4 MiB.
 const TAIL_CHUNK_BYTES: usize = 256 << 10;
 
+/// A log file of a slot.
+#[derive(Clone, Copy)]
+struct Log {
+    name: &'static str,
+    /// Whether its lines are labelled as stderr.
+    stderr: bool,
+}
+
+/// The logs for a caller that may see rows.
+const OUTPUT: &[Log] = &[Log { name: slot::STDERR, stderr: true }, Log { name: slot::STDOUT, stderr: false }];
+/// The logs for other callers.
+const PUBLIC: &[Log] = &[Log { name: slot::PUBLIC_LOG, stderr: true }];
+
 /// The ticket that the leader must present. Clones share the same value.
 #[derive(Clone, Default)]
 pub(crate) struct Ticket(Arc<Mutex<String>>);
@@ -72,6 +85,30 @@ impl Logs {
         Self { store, ticket, tls, readers: Arc::new(Semaphore::new(MAX_STREAMS)) }
     }
 
+    /// Streams these logs of the slot that a request names.
+    fn stream(&self, request: Request<ReadLogs>, logs: &'static [Log]) -> Result<Response<Chunks>, Status> {
+        self.authorize(&request)?;
+        let query = request.into_inner();
+        let pattern = pattern(&query.grep)?;
+        let busy = "this worker has too many open log streams";
+        let permit = self.readers.clone().try_acquire_owned().map_err(|_| {
+            failed(
+                tonic::Code::ResourceExhausted,
+                codes::TOO_MANY_REQUESTS,
+                busy,
+                "stop another `squall logs NAME -f`, or try again",
+            )
+        })?;
+        let number = u16::try_from(query.number).ok();
+        let folder = number.and_then(|number| LogFolder::find(self.store.clone(), number, query.topology.clone()));
+        let (chunks, receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
+        let served = serve(folder, logs, query, pattern, chunks, permit);
+        // The response stream owns the future, so a disconnect cancels it.
+        let served = futures_util::stream::once(served).filter_map(|()| None);
+        let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
+        Ok(Response::new(Box::pin(futures_util::stream::select(receiver, served))))
+    }
+
     fn authorize<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if !self.ticket.admits(request, self.tls) {
             return Err(failed(
@@ -95,28 +132,14 @@ type Chunks = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<LogChunk,
 #[tonic::async_trait]
 impl SlotLogs for Logs {
     type ReadStream = Chunks;
+    type ReadPublicStream = Chunks;
 
     async fn read(&self, request: Request<ReadLogs>) -> Result<Response<Chunks>, Status> {
-        self.authorize(&request)?;
-        let query = request.into_inner();
-        let pattern = pattern(&query.grep)?;
-        let busy = "this worker has too many open log streams";
-        let permit = self.readers.clone().try_acquire_owned().map_err(|_| {
-            failed(
-                tonic::Code::ResourceExhausted,
-                codes::TOO_MANY_REQUESTS,
-                busy,
-                "stop another `squall logs NAME -f`, or try again",
-            )
-        })?;
-        let number = u16::try_from(query.number).ok();
-        let folder = number.and_then(|number| LogFolder::find(self.store.clone(), number, query.topology.clone()));
-        let (chunks, receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
-        let served = serve(folder, query, pattern, chunks, permit);
-        // The response stream owns the future, so a disconnect cancels it.
-        let served = futures_util::stream::once(served).filter_map(|()| None);
-        let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
-        Ok(Response::new(Box::pin(futures_util::stream::select(receiver, served))))
+        self.stream(request, OUTPUT)
+    }
+
+    async fn read_public(&self, request: Request<ReadLogs>) -> Result<Response<Chunks>, Status> {
+        self.stream(request, PUBLIC)
     }
 
     async fn find(&self, request: Request<FindLogs>) -> Result<Response<FoundLogs>, Status> {
@@ -175,6 +198,7 @@ impl LogFolder {
 
 async fn serve(
     folder: Option<LogFolder>,
+    logs: &[Log],
     query: ReadLogs,
     pattern: Option<Regex>,
     chunks: mpsc::Sender<LogChunk>,
@@ -182,9 +206,9 @@ async fn serve(
 ) {
     let Some(folder) = folder else { return };
     let mut both = JoinSet::new();
-    for stderr in [true, false] {
+    for &Log { name, stderr } in logs {
         let lines = Lines { pattern: pattern.clone(), chunks: chunks.clone(), stderr };
-        both.spawn(stream_log(folder.clone(), query.clone(), lines));
+        both.spawn(stream_log(folder.clone(), name, query.clone(), lines));
         // Send the files in sequence, unless the client follows both.
         if !query.follow {
             both.join_next().await;
@@ -240,8 +264,8 @@ impl Lines {
 }
 
 /// Streams one log, with back-pressure from the client.
-async fn stream_log(folder: LogFolder, query: ReadLogs, lines: Lines) {
-    let log = folder.path.join(if lines.stderr { slot::STDERR } else { slot::STDOUT });
+async fn stream_log(folder: LogFolder, name: &'static str, query: ReadLogs, lines: Lines) {
+    let log = folder.path.join(name);
     let after = if lines.stderr { query.stderr_after } else { query.stdout_after };
     let mut reader = match (after, query.tail) {
         (Some(mark), _) => Reader::after(log, mark),
@@ -319,7 +343,7 @@ mod tests {
         let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let pattern = pattern(&query.grep).unwrap();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let serving = serve(Some(owned(folder)), query, pattern, chunks, permit);
+        let serving = serve(Some(owned(folder)), OUTPUT, query, pattern, chunks, permit);
         let receiving = async {
             let mut all = Vec::new();
             while let Some(chunk) = receiver.recv().await {
@@ -352,7 +376,7 @@ mod tests {
         std::fs::write(&log, "one\ntwo\n").unwrap();
         let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let following = serve(Some(owned(dir.path())), read_request(true, "", Some(1)), None, chunks, permit);
+        let following = serve(Some(owned(dir.path())), OUTPUT, read_request(true, "", Some(1)), None, chunks, permit);
         let receiving = async move { (receiver.recv().await.unwrap(), receiver.recv().await.unwrap()) };
         let (last, marked) = tokio::select! {
             received = receiving => received,

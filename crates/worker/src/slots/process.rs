@@ -118,7 +118,7 @@ fn claim_logs(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Resul
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name();
-        if [slot::STDOUT, slot::STDERR].iter().any(|log| name.to_string_lossy().starts_with(log)) {
+        if slot::LOGS.iter().any(|log| name.to_string_lossy().starts_with(log)) {
             std::fs::remove_file(entry.path())?;
         }
     }

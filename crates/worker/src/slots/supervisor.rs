@@ -449,7 +449,9 @@ impl Supervisor {
         if beat.activity == crate::core::Activity::Stopping {
             // Log the issues of a stopping slot, because they disappear from the cluster's status when it exits.
             for issue in &beat.issues {
-                tracing::warn!(code = %issue.code, slot = self.context.number, "{}", issue.cause);
+                // Debug bundles include the daemon's log, so it must quote no rows. The slot's log has the details.
+                let cause = squall_types::Message::of_issue(issue.code, &issue.cause).redacted();
+                tracing::warn!(code = %issue.code, slot = self.context.number, "{cause}");
             }
         }
         Event::Beat { number: self.context.number, incarnation: self.incarnation, beat }

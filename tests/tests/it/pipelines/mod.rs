@@ -13,6 +13,7 @@ mod logs;
 mod mistakes;
 mod money;
 mod operations;
+mod privacy;
 mod proof;
 mod python;
 mod recipes;

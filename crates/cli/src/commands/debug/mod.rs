@@ -1,4 +1,4 @@
-//! `squall debug bundle`: collects diagnostics into an archive and redacts secrets.
+//! `squall debug bundle`: collects diagnostics into an archive and redacts secrets and rows.
 
 mod archive;
 
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use squall_daemon::redact::{self, Redaction};
+use squall_proto::slot;
 
 use self::archive::Archive;
 use crate::client::{Settings, now};
@@ -40,6 +41,9 @@ pub struct BundleArgs {
     /// Include the values of topology settings; only those that look secret are redacted
     #[arg(long)]
     include_settings: bool,
+    /// Include text that may quote rows: the details of errors, if your role may see them, and the output of slots
+    #[arg(long)]
+    include_rows: bool,
 }
 
 /// The number of bytes to include from the end of each log.
@@ -93,7 +97,8 @@ pub fn run(command: &DebugCommand, settings: &Settings) -> Result<ExitCode, CliE
     let out = private(&file)?;
     let mut files = Vec::new();
     let mut archive = Archive::new(out, name, at.get() / 1_000);
-    for (name, text) in collect_files(args, settings) {
+    let collecting = Settings { hides_rows: !args.include_rows, ..settings.clone() };
+    for (name, text) in collect_files(args, &collecting) {
         archive.add(&name, redact::text(&text).as_bytes()).map_err(failed)?;
         files.push(name);
     }
@@ -130,6 +135,7 @@ fn collect_files(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)
     for folder in &args.data_dir {
         let mut logs = Vec::new();
         find_logs(folder, MAX_DEPTH, &mut logs);
+        logs.retain(|path| args.include_rows || !is_slot_output(path));
         logs.sort();
         for path in logs {
             let text = end_of(&path).unwrap_or_else(|error| format!("cannot read the log: {error}"));
@@ -161,6 +167,9 @@ fn capture(settings: &Settings, args: &[&str]) -> String {
     let connect: Vec<_> = settings.connect.iter().map(ToString::to_string).collect();
     let mut command = Command::new(program);
     command.args(["-o", "json", "--connect", &connect.join(",")]).args(args).stdin(Stdio::null());
+    if settings.hides_rows {
+        command.env(Settings::HIDE_ROWS, "1");
+    }
     // The token is not an argument, because other users can see those.
     if let Some(token) = &settings.token {
         command.env("SQUALL_TOKEN", token);
@@ -220,6 +229,11 @@ fn find_logs(folder: &Path, deep: usize, found: &mut Vec<PathBuf>) {
             found.push(path);
         }
     }
+}
+
+/// Returns `true` for a slot's stdout or stderr, which may quote rows.
+fn is_slot_output(path: &Path) -> bool {
+    path.ends_with(slot::STDOUT) || path.ends_with(slot::STDERR)
 }
 
 fn end_of(path: &Path) -> std::io::Result<String> {

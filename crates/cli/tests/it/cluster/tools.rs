@@ -188,7 +188,18 @@ fn a_bundle_has_status_configuration_logs_and_metrics_but_no_secrets() {
     std::fs::create_dir_all(dir.join("logs/slots/0")).unwrap();
     std::fs::write(dir.join("logs/slots/0/stderr.log"), format!("it broke at amqp://me:hunter-four@host, {secret}\n"))
         .unwrap();
-    let words = ["--token", secret, "debug", "bundle", "b.tar.gz", "--config", "m.toml", "--data-dir", "logs"];
+    let words = [
+        "--token",
+        secret,
+        "debug",
+        "bundle",
+        "b.tar.gz",
+        "--config",
+        "m.toml",
+        "--data-dir",
+        "logs",
+        "--include-rows",
+    ];
     let (code, stdout, stderr) = up.output(&words);
     assert!(code == 0 && stdout.starts_with("wrote b.tar.gz: "), "{stdout}{stderr}");
     let text = unpacked(&dir.join("b.tar.gz"));

@@ -8,6 +8,7 @@ mod values;
 use std::iter::once;
 
 use squall::{Change, Value};
+use squall_types::Message;
 
 pub(super) use self::decimals::Decimals;
 pub(super) use self::schema::Columns;
@@ -75,15 +76,15 @@ impl Decoder {
         let changes = match event.get("op").map(|op| op.trim_matches('"')) {
             Some(op @ ("c" | "r" | "u" | "d")) if self.plan.is_keyless => self.whole_rows(op, &event)?,
             Some("c" | "r" | "u" | "d") if lacks_key => {
-                return Err("the message has no key; name the columns that identify a row as the key".to_owned());
+                return Err(Message::public("the message has no key; name the columns that identify a row as the key"));
             }
             Some(op @ ("c" | "r" | "u" | "d")) if is_mongodb(&event) => vec![self.document(op, &event, key)?],
             Some("c" | "r" | "u") => self.upserted(&event)?,
             Some("d") => vec![self.image(event.get("before").ok_or("the deletion has no `before`")?, true, None)?],
-            Some("t") if self.plan.has_several_tables => return Err(SHARED_TRUNCATION.to_owned()),
+            Some("t") if self.plan.has_several_tables => return Err(Message::public(SHARED_TRUNCATION)),
             Some("t") => vec![(vec![Value::Null; self.plan.names.len()], Change::Truncate)],
-            Some(other) => return Err(format!("the event has the unknown `op` {}", quote(other))),
-            None => return Err("the record has no `op`, so it is not a change event; check `format`".to_owned()),
+            Some(other) => return Err(format!("the event has the unknown `op` {}", quote(other)).into()),
+            None => return Err(Message::public("the record has no `op`, so it is not a change event; check `format`")),
         };
 
         if changes.is_empty() {
@@ -98,7 +99,7 @@ impl Decoder {
     }
 
     /// Returns the new row of an event, after the deletion of the old one if its key differs.
-    fn upserted(&mut self, event: &Members<'_>) -> Result<Vec<Changed>, String> {
+    fn upserted(&mut self, event: &Members<'_>) -> Result<Vec<Changed>, Message> {
         let new = self.image(event.get("after").ok_or("the event has no `after`")?, false, None)?;
 
         // Without the whole old row, `before` is absent or holds only the table's own key.
@@ -109,15 +110,15 @@ impl Decoder {
     }
 
     /// Converts an event of a table without a key. An update that changes no declared field gives no row.
-    fn whole_rows(&mut self, op: &str, event: &Members<'_>) -> Result<Vec<Changed>, String> {
+    fn whole_rows(&mut self, op: &str, event: &Members<'_>) -> Result<Vec<Changed>, Message> {
         if matches!(op, "c" | "r") {
             let after = event.get("after").ok_or("the event has no `after`")?;
-            let (row, Change::Upsert) = self.whole_image(after)? else { return Err(OMITS_VALUE.to_owned()) };
+            let (row, Change::Upsert) = self.whole_image(after)? else { return Err(Message::public(OMITS_VALUE)) };
             return Ok(vec![(row, Change::Upsert)]);
         }
 
         let (old, Change::Upsert) = self.whole_image(event.get("before").ok_or(NEEDS_OLD_ROW)?)? else {
-            return Err(NEEDS_OLD_ROW.to_owned());
+            return Err(Message::public(NEEDS_OLD_ROW));
         };
         if op == "d" {
             return Ok(vec![(old, Change::Retract)]);
@@ -133,7 +134,7 @@ impl Decoder {
     }
 
     /// Converts all fields of a row, or of a document of MongoDB.
-    fn whole_image(&mut self, json: &str) -> Result<Changed, String> {
+    fn whole_image(&mut self, json: &str) -> Result<Changed, Message> {
         match json::string(json) {
             Some(document) => self.image(&document, false, Some(Encoding::ExtendedJson)),
             None => self.image(json, false, None),
@@ -141,7 +142,7 @@ impl Decoder {
     }
 
     /// Converts an event of MongoDB, whose documents are strings of Extended JSON.
-    fn document(&mut self, op: &str, event: &Members<'_>, key: Option<&[u8]>) -> Result<Changed, String> {
+    fn document(&mut self, op: &str, event: &Members<'_>, key: Option<&[u8]>) -> Result<Changed, Message> {
         let encoding = Some(Encoding::ExtendedJson);
         if let Some(after) = event.get("after").and_then(json::string).filter(|_| op != "d") {
             return self.image(&after, false, encoding);
@@ -172,7 +173,7 @@ impl Decoder {
     }
 
     /// Converts the `after` of an upsert, or the key in the `before` of a deletion. `encoding` overrides the schema.
-    fn image(&mut self, json: &str, is_deleted: bool, encoding: Option<Encoding>) -> Result<Changed, String> {
+    fn image(&mut self, json: &str, is_deleted: bool, encoding: Option<Encoding>) -> Result<Changed, Message> {
         let plan = &*self.plan;
         plan.tree.scan(json, &mut self.slots)?;
         let slots = &self.slots;
@@ -209,7 +210,7 @@ fn convert<'a>(
     is_deleted: bool,
     value: impl Fn(usize) -> Result<Option<&'a str>, String>,
     encoding: impl Fn(usize) -> Encoding,
-) -> Result<Changed, String> {
+) -> Result<Changed, Message> {
     let mut row = vec![Value::Null; plan.names.len()];
     let mut unchanged = Vec::new();
     for (field, converter) in plan.converters.iter().enumerate() {

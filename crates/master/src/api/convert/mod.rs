@@ -293,14 +293,16 @@ pub(crate) fn versions(topology: &Deployed, described: u64, redaction: Redaction
     v1::VersionsResponse { versions: topology.versions().map(version).collect(), stale: false }
 }
 
-pub(crate) fn event(state: &State, event: &Event) -> v1::Event {
+/// Converts an event. Its text quotes no rows unless the caller `sees_rows`.
+pub(crate) fn event(state: &State, event: &Event, sees_rows: bool) -> v1::Event {
     let text = match &event.what {
         // The event holds only a Raft id, so add the master's name.
         EventKind::Audited(Audit::LeadershipTransferred { to }) => {
             let name = state.members().get(to).map(|member| &member.membership.name);
             name.map_or_else(|| event.text(), |name| format!("leadership was transferred to {name}"))
         }
-        _ => event.text(),
+        _ if sees_rows => event.text(),
+        _ => event.redacted_text(),
     };
     v1::Event {
         revision: event.revision.get(),

@@ -196,7 +196,8 @@ impl Middleware {
         };
         let principal = admitted.map_err(|rejection| self.deny(call, rejection, &origin, core))?;
         let (caller, actor) = (caller::effective(&access_request, &principal, header(ROLE)), principal.actor);
-        Ok(RequestContext { caller, actor, origin, stale: false, request: None })
+        let hides_rows = request.headers().contains_key(squall_proto::privacy::HIDE_ROWS);
+        Ok(RequestContext { caller, actor, origin, stale: false, request: None, hides_rows })
     }
 
     /// Buffers a denial for the audit log if there is a cluster, and returns the error for the caller.

@@ -14,6 +14,7 @@ use super::watch::{self, Events};
 use super::{chunks, members, read, scaling, why};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
+use crate::api::request_context::RequestContext;
 use crate::core::{Core, ProposalMeta};
 use crate::health::ClusterSnapshot;
 use crate::soft_state::Flows;
@@ -61,14 +62,19 @@ impl ClusterService {
     }
 
     /// Calls `show` on a snapshot of the cluster: a linearizable one if there is a leader, and otherwise one marked as
-    /// stale.
+    /// stale. The snapshot has only what the caller may see.
     // Callers pass closures, because a method path is not general enough in its lifetimes.
-    async fn with_snapshot<T>(&self, stale: bool, show: impl FnOnce(&ClusterSnapshot<'_>) -> T) -> Answer<T> {
+    async fn with_snapshot<T>(
+        &self,
+        context: &RequestContext,
+        show: impl FnOnce(&ClusterSnapshot<'_>) -> T,
+    ) -> Answer<T> {
+        let stale = context.stale;
         let view = if stale {
             None
         } else {
             self.0.barrier().await?;
-            Some(self.0.leading()?.view().await?)
+            Some(self.0.leading()?.view().await?.for_caller(context.sees_rows()))
         };
         let raft = self.0.log.status().borrow().clone();
         // `cluster_time` takes the state lock too, so it must come first.
@@ -98,7 +104,7 @@ impl ClusterService {
     }
 
     /// Records an operation that has no command of its own.
-    async fn audit(&self, context: crate::api::request_context::RequestContext, audit: Audit) -> Answer<()> {
+    async fn audit(&self, context: RequestContext, audit: Audit) -> Answer<()> {
         self.0.decide(self.0.on_behalf_of(context), Command::Audit(audit)).await.map(|_| ())
     }
 }
@@ -118,7 +124,7 @@ impl Cluster for ClusterService {
             notes: crate::health::outdated::notes(known.state, sees_text),
             ..known.status()
         };
-        let mut status = self.with_snapshot(stale, status).await?;
+        let mut status = self.with_snapshot(&context, status).await?;
         let write_limit = self.0.checkpoint_files.limits().bytes_per_second;
         status.notes.extend(self.0.store_load.lock().advice(tokio::time::Instant::now(), write_limit));
         if stale {
@@ -130,8 +136,8 @@ impl Cluster for ClusterService {
     }
 
     async fn workers(&self, request: Request<v1::WorkersRequest>) -> Result<Response<v1::WorkersResponse>, Status> {
-        let stale = read::context(&request)?.stale;
-        Ok(Response::new(self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.workers()).await?))
+        let context = read::context(&request)?;
+        Ok(Response::new(self.with_snapshot(&context, |known: &ClusterSnapshot<'_>| known.workers()).await?))
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -165,8 +171,8 @@ impl Cluster for ClusterService {
     }
 
     async fn masters(&self, request: Request<v1::MastersRequest>) -> Result<Response<v1::MastersResponse>, Status> {
-        let stale = read::context(&request)?.stale;
-        Ok(Response::new(self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.masters()).await?))
+        let context = read::context(&request)?;
+        Ok(Response::new(self.with_snapshot(&context, |known: &ClusterSnapshot<'_>| known.masters()).await?))
     }
 
     async fn add_master(&self, request: Request<v1::AddMasterRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -226,7 +232,8 @@ impl Cluster for ClusterService {
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Events>, Status> {
-        Ok(Response::new(watch::events(&self.0, request.into_inner()).await?))
+        let sees_rows = read::context(&request)?.sees_rows();
+        Ok(Response::new(watch::events(&self.0, request.into_inner(), sees_rows).await?))
     }
 
     async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyResponse>, Status> {
@@ -235,10 +242,13 @@ impl Cluster for ClusterService {
         let request = request.into_inner();
         let topology: TopologyName = read::parsed("topology", &request.topology)?;
         let now = self.0.cluster_time();
-        let flows =
-            if stale { Flows::default() } else { self.0.leading()?.slot_metrics(Some(topology.clone())).await?.flows };
+        let flows = if stale {
+            Flows::default()
+        } else {
+            self.0.leading()?.slot_metrics(Some(topology.clone()), sees_rows).await?.flows
+        };
         let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows, sees_rows);
-        Ok(Response::new(self.with_snapshot(stale, why).await??))
+        Ok(Response::new(self.with_snapshot(&context, why).await??))
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {

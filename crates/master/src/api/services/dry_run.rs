@@ -18,13 +18,22 @@ use crate::core::Core;
 use crate::health::uncommitted::Uncommitted;
 use crate::soft_state::View;
 
-/// Previews a change.
-pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
-    plan_after(core, None, what).await
+/// Previews a change. The preview quotes no rows unless the caller `sees_rows`.
+pub(crate) async fn plan(core: &Arc<Core>, what: What, sees_rows: bool) -> Answer<v1::PlanResponse> {
+    preview(core, None, what, sees_rows).await
 }
 
-/// Previews a change that follows the command `first`.
-pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, mut what: What) -> Answer<v1::PlanResponse> {
+/// Previews a change that follows the command `first`, for a caller with the operate role.
+pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, what: What) -> Answer<v1::PlanResponse> {
+    preview(core, first, what, true).await
+}
+
+async fn preview(
+    core: &Arc<Core>,
+    first: Option<Command>,
+    mut what: What,
+    sees_rows: bool,
+) -> Answer<v1::PlanResponse> {
     let notes = match &mut what {
         What::Submit(header) => edits::review(core, header).await?.notes(),
         What::Rollback(request) => {
@@ -36,7 +45,7 @@ pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, mut wha
     };
 
     let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
-    let view = core.leading()?.view().await?;
+    let view = core.leading()?.view().await?.for_caller(sees_rows);
     let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
     let mut state = core.read().clone();
     if let Some(first) = first {

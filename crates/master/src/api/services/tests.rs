@@ -55,7 +55,14 @@ prop_compose! {
 }
 
 fn context() -> RequestContext {
-    RequestContext { caller: Caller::Anyone, actor: None, origin: Line::lossy("here"), stale: false, request: None }
+    RequestContext {
+        caller: Caller::Anyone,
+        actor: None,
+        origin: Line::lossy("here"),
+        stale: false,
+        request: None,
+        hides_rows: false,
+    }
 }
 
 /// Calls `read` if the bytes decode as a message.

@@ -277,8 +277,9 @@ impl Topologies for TopologiesService {
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
         self.0.barrier().await?;
+        let sees_rows = read::context(&request)?.sees_rows();
         let what = request.into_inner().what.ok_or_else(|| Fault::field("what", "a change to plan is required"))?;
-        Ok(Response::new(dry_run::plan(&self.0, what).await?))
+        Ok(Response::new(dry_run::plan(&self.0, what, sees_rows).await?))
     }
 
     async fn list(
@@ -309,6 +310,7 @@ impl Topologies for TopologiesService {
         let (stale, sees_values) = (context.stale, context.caller.require_role(self.0.settings_role).is_ok());
         let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
         let view = if stale { View::default() } else { self.0.leading()?.view().await? };
+        let view = view.for_caller(context.sees_rows());
         let (name, now) = (request.into_inner().name, self.0.cluster_time());
         // Everything that `--wait` compares must come from the same state.
         let read = |state: &State, topology: &Deployed| {
@@ -507,10 +509,12 @@ impl Topologies for TopologiesService {
     }
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<logs::Lines>, Status> {
-        Ok(Response::new(logs::lines(&self.0, request.into_inner()).await?))
+        let sees_rows = read::context(&request)?.sees_rows();
+        Ok(Response::new(logs::lines(&self.0, request.into_inner(), sees_rows).await?))
     }
 
     async fn stats(&self, request: Request<v1::StatsRequest>) -> Result<Response<v1::StatsResponse>, Status> {
+        let sees_rows = read::context(&request)?.sees_rows();
         let name = request.into_inner().topology;
         let topology = if name.is_empty() { None } else { Some(read::parsed::<TopologyName>("topology", &name)?) };
         if let Some(name) = &topology {
@@ -518,7 +522,7 @@ impl Topologies for TopologiesService {
             let state = self.0.read();
             state.topology(name).ok_or_else(|| Fault::from(state.unknown_topology(name)))?;
         }
-        let counted = self.0.leading()?.slot_metrics(topology).await?;
+        let counted = self.0.leading()?.slot_metrics(topology, sees_rows).await?;
         Ok(Response::new(v1::StatsResponse { slots: counted.slots, silent: counted.silent }))
     }
 }

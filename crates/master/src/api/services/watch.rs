@@ -32,6 +32,7 @@ struct Watcher {
     to: Option<Revision>,
     ended: bool,
     subjects: Vec<String>,
+    sees_rows: bool,
     read: std::vec::IntoIter<v1::Event>,
 }
 
@@ -45,7 +46,7 @@ enum Read {
 }
 
 /// Returns the events that a request selects.
-pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answer<Events> {
+pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest, sees_rows: bool) -> Answer<Events> {
     if request.subjects.len() > MAX_SUBJECTS {
         return Err(Fault::field("subjects", format!("at most {MAX_SUBJECTS} subjects can be watched at once")));
     }
@@ -58,7 +59,7 @@ pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answe
     core.read().events_since(next).map(|_| ())?;
     let to = Some(request.to_revision).filter(|to| *to > 0).map(Revision::new);
     let read = Vec::new().into_iter();
-    let watcher = Watcher { core: core.clone(), next, to, ended: false, subjects: request.subjects, read };
+    let watcher = Watcher { core: core.clone(), next, to, ended: false, subjects: request.subjects, sees_rows, read };
     Ok(Box::pin(futures_util::stream::unfold(watcher, |mut watcher| async move {
         let event = watcher.next().await?;
         Some((event, watcher))
@@ -113,8 +114,12 @@ impl Watcher {
             self.to.is_none_or(|to| event.revision <= to)
                 && (self.subjects.is_empty() || self.subjects.contains(&event.subject().to_string()))
         };
-        self.read =
-            read.into_iter().filter(wanted).map(|event| convert::event(&state, event)).collect::<Vec<_>>().into_iter();
+        self.read = read
+            .into_iter()
+            .filter(wanted)
+            .map(|event| convert::event(&state, event, self.sees_rows))
+            .collect::<Vec<_>>()
+            .into_iter();
         Ok(Read::Some)
     }
 }

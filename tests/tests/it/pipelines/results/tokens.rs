@@ -6,16 +6,23 @@ use squall_tests::whole::Whole;
 use super::{CUSTOMERS, SHOP, curl, json, masters, url};
 use crate::pipelines::site::Site;
 
+/// The cases share the server and the cluster, because starting them takes longer than the cases.
 #[tokio::test]
-async fn a_token_reads_only_its_results() {
+async fn tokens_see_only_what_they_may() {
     let site = Site::new(Whole::guarded());
+    a_token_reads_only_its_results(&site);
+    site.cluster.json(&["kill", "shop"]).unwrap();
+    crate::pipelines::privacy::the_read_role_sees_no_row(&site);
+}
+
+fn a_token_reads_only_its_results(site: &Site) {
     site.postgres.psql(CUSTOMERS);
     site.cluster.set_secret("database", "shop", &site.postgres.url());
     site.submit("shop", &SHOP.replace("POSTGRES", "{ secret = 'database' }"), &[]);
 
     let created = site.cluster.json(&["tokens", "create", "app", "--results", "shop.counts"]).unwrap();
     let token = created["token"].as_str().unwrap();
-    let master = masters(&site)[0];
+    let master = masters(site)[0];
     let psql =
         |password: &str, sql: &str| site.postgres.try_psql_at(&format!("{}?password={password}", url(master)), sql);
     let get = |path: &str| json(curl(master, path).args(["-H", &format!("authorization: Bearer {token}")]));

@@ -32,11 +32,14 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(10);
 const MAX_SLOTS: usize = 512;
 /// The most components that a request may name.
 const MAX_COMPONENTS: usize = 256;
+/// The notice for a caller that gets only the public logs.
+const ONLY_PUBLIC: &str = "only Squall's own messages are shown, without the values of rows; the operate role sees all \
+                           output, which is the only log of a program of release 0.5";
 
 pub(crate) type Lines = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
 
-/// Returns the log lines that a request selects.
-pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<Lines> {
+/// Returns the log lines that a request selects. A caller gets the slots' own output only if it `sees_rows`.
+pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest, sees_rows: bool) -> Answer<Lines> {
     let name: TopologyName = read::parsed("name", &request.name)?;
     if request.components.len() > MAX_COMPONENTS {
         return Err(Fault::field("components", format!("at most {MAX_COMPONENTS} components may be listed")));
@@ -66,6 +69,7 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
         name,
         positions: positions(&request),
         request,
+        sees_rows,
         lines,
         readers: JoinSet::new(),
         open: BTreeSet::new(),
@@ -86,6 +90,7 @@ struct LogReader {
     core: Arc<Core>,
     name: TopologyName,
     request: v1::LogsRequest,
+    sees_rows: bool,
     lines: mpsc::Sender<Result<v1::LogsResponse, Status>>,
     readers: JoinSet<ReaderEnd>,
     /// The slots that have a task in `readers`.
@@ -112,6 +117,11 @@ struct ReaderEnd {
 
 impl LogReader {
     async fn run(self) -> Answer<()> {
+        if !self.sees_rows {
+            let notice = ONLY_PUBLIC.to_owned();
+            let _ = self.lines.send(Ok(v1::LogsResponse { notice, ..Default::default() })).await;
+        }
+
         if self.request.follow { self.follow().await } else { self.read_once().await }
     }
 
@@ -125,7 +135,7 @@ impl LogReader {
         while let Some(Ok((_, found))) = self.searches.join_next().await {
             match found {
                 Ok(slots) => self.start_readers(slots),
-                Err(ReadError::Unavailable(cause)) => unavailable.push(cause),
+                Err(ReadError::Unavailable(cause) | ReadError::Unsupported(cause)) => unavailable.push(cause),
                 Err(ReadError::Fatal(status)) => _ = self.lines.send(Err(*status)).await,
             }
         }
@@ -207,10 +217,11 @@ impl LogReader {
             let core = self.core.clone();
             let lines = self.lines.clone();
             let wait = self.wait();
+            let sees_rows = self.sees_rows;
             self.readers.spawn(async move {
                 let start = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
                 let mut marks = start;
-                let open = |endpoint| worker::open_log(&core, &slot.worker, endpoint, asked.clone());
+                let open = |endpoint| worker::open_log(&core, &slot.worker, endpoint, asked.clone(), sees_rows);
                 let ended = match worker::retry(&core, &slot.worker, endpoint, wait, open).await {
                     Ok(chunks) => worker::forward(&slot, chunks, &mut marks, &lines).await,
                     Err(error) => Err(error),

@@ -45,6 +45,8 @@ impl WorkerEndpoint {
 pub(super) enum ReadError {
     /// The worker is unavailable. The caller gets this notice, and the other slots are still read.
     Unavailable(String),
+    /// Like `Unavailable`, but waiting for the worker does not help.
+    Unsupported(String),
     /// The whole request fails, because its pattern is invalid or this master no longer leads.
     Fatal(Box<Status>),
 }
@@ -53,7 +55,9 @@ impl ReadError {
     pub fn into_response(self, slot: &SlotId) -> Result<v1::LogsResponse, Status> {
         let slot = Some(convert::slot(slot));
         match self {
-            Self::Unavailable(notice) => Ok(v1::LogsResponse { slot, notice, ..Default::default() }),
+            Self::Unavailable(notice) | Self::Unsupported(notice) => {
+                Ok(v1::LogsResponse { slot, notice, ..Default::default() })
+            }
             Self::Fatal(status) => Err(*status),
         }
     }
@@ -135,16 +139,19 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, ReadError>>>(
     }
 }
 
+/// Opens a slot's output, or only its public log unless the caller `sees_rows`.
 pub(super) async fn open_log(
     core: &Core,
     worker: &WorkerName,
     endpoint: WorkerEndpoint,
     asked: ReadLogs,
+    sees_rows: bool,
 ) -> Result<Streaming<LogChunk>, ReadError> {
     let request = with_ticket(worker, &endpoint, asked)?;
 
     let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
-    let status = match client.read(request).await {
+    let response = if sees_rows { client.read(request).await } else { client.read_public(request).await };
+    let status = match response {
         Ok(response) => return Ok(response.into_inner()),
         Err(status) => status,
     };
@@ -152,6 +159,9 @@ pub(super) async fn open_log(
     Err(match Failure::from_status(&status) {
         // Every other worker would refuse the pattern too.
         Some(failure) if failure.code == codes::NO_PATTERN => ReadError::Fatal(Box::new(failure.into())),
+        _ if status.code() == tonic::Code::Unimplemented => {
+            ReadError::Unsupported(format!("worker {worker} has no logs for this role until it is upgraded"))
+        }
         _ => ReadError::Unavailable(format!("cannot query worker {worker}: {}", status.message())),
     })
 }
