@@ -23,6 +23,11 @@ pub(super) struct Table {
 }
 
 impl Table {
+    /// Returns `true` if the result has at most one row. [`check`](Self::check) refuses any other without a key.
+    pub fn is_single_row(&self) -> bool {
+        self.key.is_empty()
+    }
+
     /// Returns a hash of all that the source's stored rows depend on. Positions store it, so it must not change.
     pub fn fingerprint(&self) -> String {
         let columns = Vec::from_iter(self.columns.iter().map(|it| format!("{} {}", it.name, it.data_type)));
@@ -49,13 +54,17 @@ impl Table {
         }
 
         let is_in_key = |name: &String| self.key.iter().any(|field| self.columns[*field].name == *name);
-        if info.identity.len() != self.key.len() || !info.identity.iter().all(is_in_key) {
-            return Err(format!(
-                "the columns {:?} identify a row of `{name}`; make them the `key` of `{id}`",
-                info.identity
-            ));
+        if info.identity.len() == self.key.len() && info.identity.iter().all(is_in_key) {
+            return Ok(());
         }
-        Ok(())
+
+        if info.identity.is_empty() {
+            return Err(format!("`{name}` has at most one row, and no key; remove the `key` of `{id}`"));
+        }
+        Err(format!(
+            "the columns {:?} identify a row of `{name}`; list them in the `fields` and as the `key` of `{id}`",
+            info.identity
+        ))
     }
 }
 
@@ -112,6 +121,35 @@ pub(super) fn endpoints(url: &str) -> Result<Vec<Endpoint>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_key_must_be_the_identity_of_the_result() {
+        let check = |key: &[usize], identity: &[&str]| {
+            let table = Table {
+                id: "copy".to_owned(),
+                stored_name: "copy".to_owned(),
+                result: "totals".to_owned(),
+                columns: vec![Column::new("shop", DataType::Int), Column::new("day", DataType::Int)],
+                key: key.to_vec(),
+                accept_reset: None,
+            };
+            let column = |name: &str| v1::ResultColumn { name: name.to_owned(), r#type: "int".to_owned() };
+
+            table.check(&v1::ResultInfo {
+                columns: vec![column("shop"), column("day")],
+                identity: identity.iter().map(|name| (*name).to_owned()).collect(),
+                ..Default::default()
+            })
+        };
+
+        assert_eq!(check(&[], &[]), Ok(()));
+        assert_eq!(check(&[1, 0], &["shop", "day"]), Ok(()));
+        assert!(check(&[0], &[]).unwrap_err().contains("remove the `key`"));
+
+        for key in [&[][..], &[1], &[0, 1]] {
+            assert!(check(key, &["shop"]).unwrap_err().contains("[\"shop\"] identify a row"), "{key:?}");
+        }
+    }
 
     #[test]
     fn a_url_lists_addresses_with_ports() {

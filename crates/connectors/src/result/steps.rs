@@ -1,4 +1,8 @@
 //! Turns the events of a subscription into batches. It does no I/O.
+//!
+//! A table without a key holds any number of rows, and an upsert adds to them. A result without a key has at most one,
+//! so each of its changes empties the table first. Each subscription also loads that row again, which replaces any others
+//! that a checkpoint has restored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +12,9 @@ use squall::{Change, RecordBatch, Value};
 use squall_proto::v1;
 use squall_proto::v1::result_event::Kind;
 use squall_proto::v1::result_reset::Cause;
+use squall_types::result::Position;
 
-use super::plan::Plan;
+use super::plan::{Plan, Table};
 
 /// A batch of this size ends inside a step. A smaller step is passed on whole, so a broken one never holds a barrier.
 const MAX_ROWS: usize = 2_048;
@@ -47,14 +52,21 @@ impl Steps {
     pub fn request(&mut self) -> v1::FollowResultsRequest {
         self.take_batch();
 
-        let results = self.plan.tables.iter().map(|table| v1::FollowedResult {
-            name: table.result.clone(),
-            position: self.positions.get(&table.fingerprint()).cloned().unwrap_or_default(),
-        });
+        let mut results = Vec::new();
+        let mut not_before = self.partial.clone();
+        for table in &self.plan.tables {
+            let mut position = self.position_of(table).cloned();
+            if table.is_single_row() {
+                // A master that lags must not send an older row. An unfinished step leads beyond every position.
+                not_before = not_before.or(position.take());
+            }
+            results.push(v1::FollowedResult { name: table.result.clone(), position: position.unwrap_or_default() });
+        }
+
         v1::FollowResultsRequest {
             pipeline: self.plan.pipeline.clone(),
-            results: results.collect(),
-            not_before: self.partial.clone().unwrap_or_default(),
+            results,
+            not_before: not_before.unwrap_or_default(),
         }
     }
 
@@ -69,6 +81,10 @@ impl Steps {
             Kind::Reset(reset) => self.reset(&reset)?,
             Kind::Changes(changes) => {
                 let index = self.index(&changes.result)?;
+                if self.plan.tables[index].is_single_row() {
+                    self.push(index, Vec::new(), Change::Truncate);
+                }
+
                 for row in &changes.deletions {
                     self.decode(index, row, Change::Delete)?;
                 }
@@ -86,6 +102,10 @@ impl Steps {
         Ok(Some((self.take_batch().transactional(false), self.positions.clone())))
     }
 
+    fn position_of(&self, table: &Table) -> Option<&String> {
+        self.positions.get(&table.fingerprint())
+    }
+
     fn index(&self, result: &str) -> Result<usize, String> {
         let index = self.plan.tables.iter().position(|table| table.result == result);
         index.ok_or_else(|| format!("the server has sent the result `{result}`, which was not requested"))
@@ -100,7 +120,12 @@ impl Steps {
         let index = self.index(&reset.result)?;
         let table = &self.plan.tables[index];
 
-        let is_complete = matches!(reset.cause(), Cause::Start | Cause::Rebuilt | Cause::Expired);
+        let is_complete = match reset.cause() {
+            // The request had no position, so the server could not tell whether the result has been replaced.
+            Cause::Start => self.position_of(table).is_none_or(|known| is_at_or_after(known, &reset.origin)),
+            Cause::Rebuilt | Cause::Expired => true,
+            _ => false,
+        };
         if !is_complete && table.accept_reset.as_ref() != Some(&reset.origin) {
             return Err(format!(
                 "`{}.{}` was replaced and may lack rows, so `{}` keeps its own; to reload it, set accept_reset = \"{}\"",
@@ -161,20 +186,31 @@ impl Steps {
     }
 }
 
+/// Returns `true` if `position` is the checkpoint `origin`, or a later one of the same pipeline.
+fn is_at_or_after(position: &str, origin: &str) -> bool {
+    match (position.parse::<Position>(), origin.parse::<Position>()) {
+        (Ok(position), Ok(origin)) => position.has_history_of(origin) && position.checkpoint >= origin.checkpoint,
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use squall::{Column, DataType};
 
-    use super::super::plan::Table;
     use super::*;
 
     fn steps(accept_reset: Option<&str>) -> Steps {
+        steps_by(vec![0], accept_reset)
+    }
+
+    fn steps_by(key: Vec<usize>, accept_reset: Option<&str>) -> Steps {
         let table = Table {
             id: "copy".to_owned(),
             stored_name: "copy".to_owned(),
             result: "totals".to_owned(),
             columns: vec![Column::new("id", DataType::Int)],
-            key: vec![0],
+            key,
             accept_reset: accept_reset.map(str::to_owned),
         };
         let plan = Plan { pipeline: "sales".to_owned(), url: None, ca_file: None, token: None, tables: vec![table] };
@@ -210,6 +246,26 @@ mod tests {
         steps.apply(commit("14")).unwrap();
         let request = steps.request();
         assert_eq!([&request.results[0].position, &request.not_before], ["14", ""]);
+    }
+
+    #[test]
+    fn a_single_row_is_loaded_again_unless_its_result_was_replaced() {
+        let load = |accept_reset, origin: &str| {
+            let mut steps = steps_by(Vec::new(), accept_reset);
+            steps.apply(commit("1-2-10")).unwrap();
+
+            let request = steps.request();
+            assert_eq!([&request.results[0].position, &request.not_before], ["", "1-2-10"]);
+
+            let cause = Cause::Start.into();
+            steps.apply(Kind::Reset(v1::ResultReset { result: "totals".to_owned(), cause, origin: origin.to_owned() }))
+        };
+
+        assert!(load(None, "1-2-10").is_ok());
+        for origin in ["1-2-11", "1-3-0", "2-2-0"] {
+            assert!(load(None, origin).is_err_and(|error| error.contains(origin)), "{origin}");
+            assert!(load(Some(origin), origin).is_ok(), "{origin}");
+        }
     }
 
     #[test]

@@ -125,6 +125,7 @@ async fn every_master_serves_results_through_failures_and_edits() {
     clients::grafanas_queries_are_answered(&site);
     clients::http_reads_keys_and_pages(&site);
     clients::refusals_leave_the_server_running(&site);
+    source::a_result_without_a_key_has_at_most_one_row(&site);
     source::a_copy_has_every_value_and_survives_a_replacement(&site);
     bank::money_adds_up_through_kills_and_edits(&site).await;
 }
