@@ -46,7 +46,7 @@ impl Pipeline {
         if self.top.sql_revision.is_some() {
             let mut problems = Problems::default();
             let message = format!("the pipeline's state has revision {} of SQL", revision.number());
-            let help = "pass --rebuild, or --reset with all sources; or remove this key";
+            let help = "pass --rebuild, or remove this key";
             problems.at(&self.root.span_of(["sql_revision"]), message).help(help);
             return Err(problems.into_error(&self.quotable));
         }
@@ -138,8 +138,8 @@ impl Pipeline {
 
             (!listed.is_empty()).then(|| {
                 format!(
-                    "`{}` keeps the SQL rules of release {release} for its state, which may affect {}; --rebuild, or --reset \
-                     of all sources, corrects that, and sql_revision = {} accepts it",
+                    "`{}` keeps the SQL rules of release {release} for its state, which may affect {}; --rebuild \
+                     corrects that, and sql_revision = {} accepts it",
                     component.id,
                     listed.join("; "),
                     self.revision.number()

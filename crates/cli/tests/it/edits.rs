@@ -114,6 +114,11 @@ fn a_query_over_changes_can_be_renamed_but_not_changed() {
 
     project.run(&renamed(&text), "", 0);
     assert_eq!(project.totals(), "a=5");
+
+    project.feed(&[r#"{"op":"c","after":{"id":3,"shop":"b","cents":60}}"#]);
+    std::fs::write(project.0.path().join("out.jsonl"), "").unwrap();
+    project.run(&renamed(&filtered), "--rebuild --reset written", 0);
+    assert_eq!(project.totals(), "a=5");
 }
 
 #[test]

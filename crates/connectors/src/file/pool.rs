@@ -390,8 +390,9 @@ impl<S: FileSet> Source for Pool<S> {
     }
 
     fn prepare_replay(&mut self, splits: &mut [ReplayedSplit<Self::Position>], _: Option<Timestamp>) -> squall::Result {
-        let refuse =
-            |cause: String| Err(format!("{cause}; use --reset on the source, with new or emptied targets").into());
+        const RESET: &str = "to compute the results from only the present files, use --reset on the source, with \
+                             new or emptied targets";
+        let refuse = |cause: String| Err(format!("{cause}; {RESET}").into());
 
         let mut files = Vec::new();
         for ReplayedSplit { id, start, end, records, .. } in splits.iter() {

@@ -9,9 +9,9 @@ use squall_types::setting::Setting;
 use squall_types::topology::rebuild::Mode;
 
 use super::comparison::Comparison;
-use super::facts::{History, Initial, Position, Replay, Start};
+use super::facts::{Initial, Replay, Start};
 use super::plan::Node;
-use super::refusal::UnsafeEdit;
+use super::positions::named_position;
 
 /// Tells a source in a rebuild that its start has been edited. Only the source can compare some starts.
 pub(super) const NEW_START: Setting<bool> = Setting::new("squall.new_start");
@@ -28,32 +28,14 @@ pub(super) struct Effects {
 
 impl Effects {
     /// `modes` are those of the edit's rebuild, and `has_since` says that it has a start of its own.
-    ///
-    /// # Errors
-    /// Fails if a reset would ignore a new start.
-    pub fn of(comparison: &Comparison<'_>, modes: &BTreeMap<&str, Mode>, has_since: bool) -> Result<Self, UnsafeEdit> {
+    pub fn of(comparison: &Comparison<'_>, modes: &BTreeMap<&str, Mode>, has_since: bool) -> Self {
         let mut effects = Self::default();
 
         for node in &comparison.new.nodes {
             let Some(old) = comparison.kept(node) else { continue };
-            let is_reset = comparison.is_reset(node);
-            let keeps_position = server_position(node).is_some() && node.facts.position == old.facts.position;
-
-            if let Some((option, name)) = server_position(node).filter(|_| is_reset) {
-                if keeps_position && has_new_start(comparison, node) {
-                    return Err(UnsafeEdit::KeptPosition { name: node.name.clone(), option: option.to_owned() });
-                }
-                if keeps_position || old.facts.position == Position::Unknown {
-                    effects.warnings.push(format!(
-                        "`{}` continues at any position that its server has for the `{option}` {name:?}",
-                        node.name
-                    ));
-                }
-            }
-
             let before = in_effect(old);
             let changed = changed_options(before, &node.facts.initial);
-            if changed.is_empty() || is_reset && !keeps_position {
+            if changed.is_empty() || comparison.is_reset(node) {
                 continue;
             }
 
@@ -67,7 +49,7 @@ impl Effects {
                 effects.new_starts.insert(node.name.clone());
             }
         }
-        Ok(effects)
+        effects
     }
 }
 
@@ -94,16 +76,6 @@ fn in_effect(old: &Node) -> &Initial {
     old.started_with.as_ref().unwrap_or(&old.facts.initial)
 }
 
-/// Returns the option and the name under which a server keeps the position that a source would start from.
-fn server_position(node: &Node) -> Option<(&str, &str)> {
-    match &node.facts.position {
-        Position::OnServer { option, name } if node.facts.history != History::Snapshot => {
-            Some((option.as_str(), name.as_str()))
-        }
-        _ => None,
-    }
-}
-
 fn has_other_start(before: &Initial, after: &Initial) -> bool {
     match (before.start, after.start) {
         (Some(Start::NotLatest), Some(other)) | (Some(other), Some(Start::NotLatest)) => other == Start::Latest,
@@ -123,13 +95,14 @@ fn no_effect_yet(node: &Node, options: &BTreeSet<&str>) -> String {
     let name = &node.name;
     let options = Vec::from_iter(options.iter().copied()).join("` and `");
 
-    let reset = match server_position(node) {
-        Some((option, _)) => format!("--reset {name} with a new `{option}` applies it"),
-        None => format!("--reset {name} applies it"),
+    let reset = match named_position(node) {
+        Some((option, _)) => format!("--reset {name} with a new `{option}`"),
+        None => format!("--reset {name}"),
     };
-    let rebuild = if node.facts.replay == Replay::Since { ", and --rebuild applies an earlier start" } else { "" };
+    let rebuild = if node.facts.replay == Replay::Since { "; --rebuild applies an earlier start" } else { "" };
 
     format!(
-        "the change to `{options}` has no effect yet, because `{name}` continues from its position; {reset}{rebuild}"
+        "the change to `{options}` has no effect yet, because `{name}` continues from its position; {reset} applies \
+         it, but empties everything after `{name}`{rebuild}"
     )
 }

@@ -10,9 +10,11 @@ mod initial;
 mod names;
 mod overwrite;
 mod plan;
+mod positions;
 mod rebuild;
 mod refusal;
 mod released;
+mod reset;
 mod rules;
 mod sharing;
 
@@ -27,8 +29,10 @@ pub use self::names::Assignment;
 pub use self::overwrite::{HeldBack, Overwrite, held_after_restore, may_overwrite, overwritten_after_kill};
 use self::plan::MAX_PLAN_SIZE;
 pub use self::plan::{Node, Output, PLAN, Plan, Role, SAVEPOINT_PLAN_FILE};
+pub use self::positions::ServerPosition;
 use self::rebuild::Modes;
 pub use self::refusal::{Harm, Obstacle, UnsafeEdit};
+pub use self::reset::ResetAdvice;
 pub use self::sharing::{SharedPosition, shared_positions};
 
 /// The user's choices for an edit.
@@ -58,7 +62,7 @@ pub struct Review {
     same_states: Vec<(String, u32)>,
     /// The number of the old version.
     replaces: u64,
-    /// The effects on where sources start.
+    /// The effects of the reset, and those on where sources start.
     start_warnings: Vec<String>,
     /// The old and new name of each renamed component.
     pub renamed: Vec<(String, String)>,
@@ -86,7 +90,8 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
 
     let mut modes = Modes::new();
     if choices.rebuild {
-        modes = rebuild::plan(&comparison, choices.since.is_some(), choices.from_savepoint)?;
+        modes = rebuild::plan(&comparison, choices.since.is_some(), choices.from_savepoint)
+            .map_err(|obstacle| rules::cannot_rebuild(&comparison, obstacle))?;
         rules::check_kept(&comparison, &modes)?;
     } else if !choices.discards_state {
         rules::check(&comparison)?;
@@ -94,7 +99,10 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     if choices.from_savepoint && !choices.rebuild {
         rules::check_slots(&comparison)?;
     }
-    let initial = Effects::of(&comparison, &modes, choices.since.is_some())?;
+    positions::check(&comparison)?;
+
+    let initial = Effects::of(&comparison, &modes, choices.since.is_some());
+    let start_warnings = [reset::warnings(&comparison, &modes), initial.warnings].concat();
 
     let names =
         |test: &dyn Fn(&Node) -> bool| Vec::from_iter(new.nodes.iter().filter(|it| test(it)).map(|it| it.name.clone()));
@@ -122,6 +130,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     comparison.reset.extend(emptied.map(|node| node.name.as_str()));
 
     let mut plan = names::assign(&comparison, choices.version);
+    plan.former_positions = positions::former(&comparison);
     for node in &mut plan.nodes {
         node.started_with = initial.started_with.get(&node.name).cloned();
         node.has_new_start = initial.new_starts.contains(&node.name);
@@ -138,7 +147,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
         has_same_options: is_unchanged && old.options.is_some() && old.options == new.options,
         rebuilds: choices.rebuild,
         replaces: choices.version,
-        start_warnings: initial.warnings,
+        start_warnings,
         deletes_stale,
     })
 }
@@ -203,7 +212,10 @@ pub fn review_rollback(current: &Plan, earlier: &Plan) -> Result<(), UnsafeEdit>
     if current.rebuild.number != earlier.rebuild.number {
         return Err(UnsafeEdit::Rebuilt);
     }
-    rules::check(&Comparison::by_stored_name(current, earlier))
+
+    let comparison = Comparison::by_stored_name(current, earlier);
+    rules::check(&comparison)?;
+    reset::check_rollback(&comparison)
 }
 
 /// Bounds the time of a comparison.
@@ -227,8 +239,7 @@ impl Review {
 
     /// Describes the effects of a reset, a new start, a rebuild and the deletion of stale keys.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.reset_warning());
-        warnings.extend(self.start_warnings.iter().cloned());
+        let mut warnings = self.start_warnings.clone();
         warnings.extend(self.plan.outdated.iter().cloned());
 
         if self.rebuilds {
@@ -245,13 +256,6 @@ impl Review {
             warnings.push(format!("`{}` deletes the keys in {target} that are not in its result", sink.name));
         }
         warnings
-    }
-
-    /// Describes the effect of a reset, if the edit has one.
-    fn reset_warning(&self) -> Option<String> {
-        let names = self.reset.join("`, `");
-        (!names.is_empty())
-            .then(|| format!("the reset empties `{names}`; rows that sinks have written stay in their targets"))
     }
 
     /// Returns `true` if the saved data with this stored name is dropped because of a reset or a rebuild.

@@ -11,6 +11,7 @@ use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput, Writes};
 use squall_types::topology::settings;
 
 use super::facts::{Facts, Initial, Start, is_default};
+use super::positions::ServerPosition;
 use super::released;
 
 /// The topology setting that holds a pipeline's [`Plan`].
@@ -33,6 +34,9 @@ pub struct Plan {
     /// The number of the latest reset, or 0. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub last_reset: u64,
+    /// The positions on servers that earlier versions have moved, and this one does not use. A review sets it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_positions: Vec<ServerPosition>,
     /// The latest rebuild. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub rebuild: Rebuild,

@@ -87,7 +87,7 @@ pub(super) fn empties(node: &Node, mode: Mode) -> bool {
 }
 
 /// Returns `names`, and all nodes that streams or shared readers connect to them.
-fn connected<'a>(plan: &'a Plan, mut names: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+pub(super) fn connected<'a>(plan: &'a Plan, mut names: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
     let mut neighbours = BTreeMap::<&str, Vec<&str>>::new();
     for node in &plan.nodes {
         for other in node.inputs.iter().chain(&node.reader).map(|name| split_name(name).0) {

@@ -3,6 +3,7 @@
 use squall_types::{Code, nearest};
 
 use super::plan::MAX_PLAN_SIZE;
+use super::reset::ResetAdvice;
 
 /// An edit that cannot be applied as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -12,14 +13,19 @@ pub enum UnsafeEdit {
     NeedsRebuild {
         /// The first component that would be wrong.
         harm: Box<Harm>,
-        /// The components whose reset makes the edit acceptable.
-        reset: Vec<String>,
+        /// The reset that makes the edit acceptable.
+        reset: Box<ResetAdvice>,
         /// The reason why the edit cannot be rebuilt, if there is one.
         obstacle: Option<Box<Obstacle>>,
     },
     /// A rebuild would not give the right result.
-    #[error("cannot rebuild: {0}")]
-    CannotRebuild(#[from] Obstacle),
+    #[error("cannot rebuild: {obstacle}")]
+    CannotRebuild {
+        /// The reason.
+        obstacle: Obstacle,
+        /// The reset to use instead, if nothing removes the obstacle.
+        reset: Option<Box<ResetAdvice>>,
+    },
     /// `--delete-stale` would have no effect.
     #[error(
         "--delete-stale has no effect, because no PostgreSQL, MySQL or Redis sink with a key gets a complete result"
@@ -28,19 +34,34 @@ pub enum UnsafeEdit {
     /// A rollback would cross a rebuild.
     #[error("a rebuild has replaced the state of that version")]
     Rebuilt,
+    /// A rollback would cross a reset, and leave state incomplete.
+    #[error("a reset has dropped the state of `{name}`, and that version would not read the earlier rows of `{input}`")]
+    WasReset {
+        /// The bolt or result.
+        name: String,
+        /// The source.
+        input: String,
+    },
     /// A bolt with state is renamed or reset, but its state is only in the running processes.
     #[error("`{name}` has state but no checkpoints, so it cannot be renamed or reset")]
     NeedsCheckpoints {
         /// The bolt.
         name: String,
     },
-    /// A source is reset and has a new start, but its server still has its position.
-    #[error("a reset cannot apply the new start of `{name}`, because its server keeps the position of its `{option}`")]
+    /// A source is reset, but its server still has its position.
+    #[error(
+        "a reset of `{name}` would not read its earlier input, because the server keeps the position of its `{option}` \
+         {value:?}"
+    )]
     KeptPosition {
         /// The source.
         name: String,
         /// The option that names the position.
         option: String,
+        /// The value of that option.
+        value: String,
+        /// Whether the source would skip its earlier input even without a position.
+        starts_late: bool,
     },
     /// Several old or new components have the same definition.
     #[error("cannot tell whether `{name}` is the renamed `{}`", candidates.join("` or `"))]
@@ -144,7 +165,26 @@ pub enum Obstacle {
     Windows { name: String },
 }
 
+impl From<Obstacle> for UnsafeEdit {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::CannotRebuild { obstacle, reset: None }
+    }
+}
+
 impl Obstacle {
+    /// Returns the component whose history cannot be repeated, if no option or further flag changes that.
+    pub(super) fn without_history(&self) -> Option<&str> {
+        match self {
+            Self::Unreplayable { name, .. }
+            | Self::NewSource { name }
+            | Self::Framing { name }
+            | Self::Clock { name, .. }
+            | Self::Mixed { name, .. }
+            | Self::PartialTable { name } => Some(name),
+            _ => None,
+        }
+    }
+
     fn next_step(&self) -> String {
         match self {
             Self::NoCheckpoints => "add `[checkpoints]` to the file, in an update of its own".to_owned(),
@@ -154,16 +194,14 @@ impl Obstacle {
                 "pass --since TIME, or restore the old start; for an earlier start on release 0.4, pass --upgrade"
                     .to_owned()
             }
-            Self::Unreached { name } => format!("also pass --reset {name}"),
+            Self::Unreached { name } => {
+                format!("also pass --reset {name}, which starts that and everything after it empty")
+            }
             Self::Alert { name } => format!("also pass --reset {name}, which forgets them without resolving them"),
             Self::Log { name } | Self::Windows { name } => {
                 format!("empty the target of `{name}` or give it a new one, and also pass --reset {name}")
             }
-            _ => {
-                "run the new file under another name with new targets; or deactivate the pipeline, empty its targets, \
-                  and pass --reset with its sources instead of --rebuild"
-                    .to_owned()
-            }
+            _ => "run the new file under another name with new targets".to_owned(),
         }
     }
 }
@@ -199,16 +237,12 @@ impl UnsafeEdit {
                     Harm::Moved { before, .. } => format!("if that is the same input, keep {before}; otherwise "),
                     _ => String::new(),
                 };
-                let reset = reset.join(" --reset ");
 
                 match obstacle.as_deref() {
-                    obstacle if matches!(**harm, Harm::Layout { .. }) => {
-                        let rebuild = if obstacle.is_none() { "--rebuild to compute it again, or " } else { "" };
-                        format!("pass {rebuild}--reset {reset} to start it empty")
-                    }
                     None => format!(
                         "{rename}repeat the command with --rebuild, which computes the results again from the history \
-                         (--delete-stale also deletes the keys that they lack); or empty the targets and pass --reset {reset}"
+                         (--delete-stale also deletes the keys that they lack); or {}",
+                        reset.text()
                     ),
                     Some(
                         it @ (Obstacle::Alert { .. }
@@ -218,18 +252,19 @@ impl UnsafeEdit {
                     ) => {
                         format!("{rename}repeat the command with --rebuild; because {it}, {}", it.next_step())
                     }
-                    Some(obstacle) => format!(
-                        "{rename}run the new file under another name with new targets; or deactivate the pipeline, empty \
-                         its targets, and pass --reset {reset}, which starts that and everything after it empty. A \
-                         rebuild is not possible: {obstacle}"
-                    ),
+                    Some(obstacle) => {
+                        format!("{rename}{}. A rebuild is not possible: {obstacle}", reset.text_with_second_pipeline())
+                    }
                 }
             }
-            Self::CannotRebuild(obstacle) => obstacle.next_step(),
+            Self::CannotRebuild { reset: Some(reset), .. } => {
+                format!("remove --rebuild, and {}", reset.text_with_second_pipeline())
+            }
+            Self::CannotRebuild { obstacle, reset: None } => obstacle.next_step(),
             Self::NothingComplete => {
                 "combine it with --rebuild, without --since, for a sink that has its target to itself".to_owned()
             }
-            Self::Rebuilt => "apply the earlier file with --rebuild".to_owned(),
+            Self::Rebuilt | Self::WasReset { .. } => "apply the earlier file with --rebuild".to_owned(),
             Self::NeedsCheckpoints { .. } => {
                 "turn checkpoints on in an update of its own, or use --in-place, which discards all state".to_owned()
             }
@@ -237,7 +272,13 @@ impl UnsafeEdit {
                 "give each renamed component its old name, as in renamed_from = {:?}",
                 candidates.first().map_or("", String::as_str)
             ),
-            Self::KeptPosition { name, option } => format!("also give `{name}` a new `{option}`"),
+            Self::KeptPosition { name, option, starts_late, .. } => {
+                let start = if *starts_late { ", and an earlier start" } else { "" };
+                format!(
+                    "give `{name}` a `{option}` that has never been used{start}; to count from zero instead, reset only \
+                     the components after it"
+                )
+            }
             Self::TooLarge => "split it into several pipelines".to_owned(),
             Self::UnknownRename { .. } => "correct or remove `renamed_from`".to_owned(),
             Self::UnknownReset { name, known } => match nearest(name, known.iter().map(String::as_str)) {

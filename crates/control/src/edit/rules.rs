@@ -6,6 +6,7 @@ use super::comparison::Comparison;
 use super::plan::{Node, Output, Role};
 use super::rebuild::{self, Modes};
 use super::refusal::{Harm, Obstacle, UnsafeEdit};
+use super::reset::ResetAdvice;
 
 /// After this many attempts to find a smaller reset, a refusal suggests all sources.
 const MAX_ROUNDS: usize = 16;
@@ -34,7 +35,7 @@ pub(super) fn check_kept(comparison: &Comparison<'_>, modes: &Modes<'_>) -> Resu
     else {
         return Ok(());
     };
-    Err(UnsafeEdit::CannotRebuild(Obstacle::Unreached { name: harm.components_to_reset().0.to_owned() }))
+    Err(Obstacle::Unreached { name: harm.components_to_reset().0.to_owned() }.into())
 }
 
 /// Fails if a start from a savepoint reloads a table. Sinks would get only the difference from the savepoint.
@@ -46,11 +47,19 @@ pub(super) fn check_slots(comparison: &Comparison<'_>) -> Result<(), UnsafeEdit>
 }
 
 fn needs_rebuild(comparison: &Comparison<'_>, harm: Harm, reset: Vec<String>) -> UnsafeEdit {
-    UnsafeEdit::NeedsRebuild {
-        harm: Box::new(harm),
-        reset,
-        obstacle: rebuild::plan(comparison, false, false).err().map(Box::new),
-    }
+    let obstacle = rebuild::plan(comparison, false, false).err();
+    let reset = match obstacle.as_ref().and_then(Obstacle::without_history) {
+        Some(_) => ResetAdvice::instead_of_rebuild(comparison, reset),
+        None => ResetAdvice::of(comparison, reset),
+    };
+
+    UnsafeEdit::NeedsRebuild { harm: Box::new(harm), reset: Box::new(reset), obstacle: obstacle.map(Box::new) }
+}
+
+/// Refuses a rebuild, and suggests a reset of its sources unless a smaller step removes the obstacle.
+pub(super) fn cannot_rebuild(comparison: &Comparison<'_>, obstacle: Obstacle) -> UnsafeEdit {
+    let reset = obstacle.without_history().map(|name| Box::new(ResetAdvice::of_sources(comparison, name)));
+    UnsafeEdit::CannotRebuild { obstacle, reset }
 }
 
 /// Returns `true` for a sink, view or result whose rows so far were computed without the edit.

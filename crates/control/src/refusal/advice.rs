@@ -105,8 +105,8 @@ impl Refusal {
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::LayoutUnreadable { .. } | Self::KeyingChanged { .. } => {
                 "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \
-                 empty targets; in a pipeline, --rebuild computes the state again from the history, and \
-                 --reset COMPONENT starts that and everything after it empty"
+                 empty targets; in a pipeline, --rebuild computes the state again from the history or names another \
+                 way, while --reset of the bolt counts from zero, without the earlier rows"
             }
             Self::TableUnreadable { .. } => {
                 "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \

@@ -3,6 +3,7 @@
 mod change_rows;
 mod facts;
 mod rebuilds;
+mod resets;
 mod results;
 mod starts;
 
@@ -98,7 +99,7 @@ impl Version {
         assert!(refusal.to_string().contains(cause), "{refusal}");
 
         let UnsafeEdit::NeedsRebuild { reset, .. } = &refusal else { panic!("{refusal}") };
-        assert_eq!(reset, expected_reset, "{refusal}");
+        assert_eq!(reset.components, expected_reset, "{refusal}");
         self.edit(text, expected_reset);
     }
 
@@ -187,7 +188,7 @@ fn a_new_or_changed_reader_of_an_updating_result_is_refused() {
 
     let refusal = old.review(CDC, &["totals"]).err().unwrap();
     assert!(refusal.to_string().contains("`totals` would start empty, but `small`"), "{refusal}");
-    assert!(refusal.next_step().ends_with("--reset sales"), "{}", refusal.next_step());
+    assert!(refusal.next_step().contains("--reset sales, which"), "{}", refusal.next_step());
 }
 
 #[test]
@@ -309,7 +310,7 @@ fn a_replaced_source_cannot_read_into_kept_state() {
         let union = "FROM (SELECT * FROM sales UNION ALL SELECT * FROM more) AS both_inputs";
         LOG.replace("FROM sales", union) + "[spout.more]\n" + &source
     };
-    old.refuses(&with("sales"), "`more` would read its input from the start", &["more"]);
+    old.refuses(&with("sales"), "`more` would read its input from the start", &["sales", "more"]);
     old.review(&with("refunds"), &[]).unwrap();
 }
 

@@ -16,7 +16,8 @@ use crate::kafka::link::Link;
 use crate::outage::SLOW;
 
 const SINCE: &str = "pass --since TIME to accept a shorter history";
-const RESET: &str = "use --reset on the source, with new or emptied targets";
+const RESET: &str = "to compute the results from only the messages that are left, use --reset on the source, with new \
+                     or emptied targets, and a new `group` or none";
 
 /// The present offsets of one partition.
 #[derive(Clone, Copy)]

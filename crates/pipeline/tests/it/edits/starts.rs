@@ -3,18 +3,18 @@
 use squall::Timestamp;
 use squall_connectors::facts::NEW_START_SETTING;
 use squall_control::edit::{
-    Choices, HeldBack, Plan, Review, UnsafeEdit, held_after_restore, may_overwrite, overwritten_after_kill, review,
+    Choices, HeldBack, Plan, Review, held_after_restore, may_overwrite, overwritten_after_kill, review,
 };
 
 use super::facts::{FILE, HTTP, MQTT, reading, released};
 use super::{CDC, LOG, Version};
 use crate::valid;
 
-const KAFKA: &str = "type = 'kafka'\nbrokers = 'a:9092'\ntopic = 'sales'";
-const GROUP: &str = "type = 'kafka'\nbrokers = 'a:9092'\ntopic = 'sales'\ngroup = 'first'";
-const REDIS: &str = "type = 'redis'\nserver = 'a:6379'\nstream = 'sales'\ngroup = 'first'";
-const NATS: &str = "type = 'nats'\nservers = 'a:4222'\nstream = 'sales'\nconsumer = 'first'";
-const LATEST: &str = "start = 'latest'";
+pub const KAFKA: &str = "type = 'kafka'\nbrokers = 'a:9092'\ntopic = 'sales'";
+pub const GROUP: &str = "type = 'kafka'\nbrokers = 'a:9092'\ntopic = 'sales'\ngroup = 'first'";
+pub const REDIS: &str = "type = 'redis'\nserver = 'a:6379'\nstream = 'sales'\ngroup = 'first'";
+pub const NATS: &str = "type = 'nats'\nservers = 'a:4222'\nstream = 'sales'\nconsumer = 'first'";
+pub const LATEST: &str = "start = 'latest'";
 
 fn plan(source: &str, option: &str) -> Plan {
     valid(&reading(&format!("{source}\n{option}")), &[]).plan().unwrap()
@@ -56,19 +56,6 @@ fn an_initial_option_has_no_effect_until_the_source_starts_anew() {
     }
 
     assert!(!is_pending(&review(&plan(KAFKA, ""), &plan(KAFKA, "start = 'earliest'"), Choices::default()).unwrap()));
-}
-
-#[test]
-fn a_reset_cannot_move_a_position_on_a_server() {
-    let reset = Choices { reset: &["sales".to_owned()], ..Choices::default() };
-
-    for source in [GROUP, REDIS, NATS] {
-        let refusal = review(&plan(source, LATEST), &plan(source, ""), reset).unwrap_err();
-        assert!(matches!(refusal, UnsafeEdit::KeptPosition { .. }), "{refusal}");
-
-        let warnings = review(&plan(source, ""), &plan(source, ""), reset).unwrap().warnings();
-        assert!(warnings.iter().any(|it| it.contains("position that its server has")), "{warnings:?}");
-    }
 }
 
 #[test]

@@ -126,6 +126,11 @@ pub fn totals_before_since_are_reported(kafka: &Kafka, server: &Postgres) {
     resume(&mut run, &format!("--rebuild --since {since}"));
     wait_for_log(&run, "had no row after --since");
     wait_for_rows(&database, &run, KEYED, "1 20");
+    assert!(run.stop().contains("empty the target, and repeat the rebuild"), "{}", run.log());
+
+    database.psql("TRUNCATE keyed");
+    resume(&mut run, &format!("--rebuild --since {since}"));
+    wait_for_rows(&database, &run, KEYED, "20");
 }
 
 pub fn a_shortened_history_needs_since(kafka: &Kafka, server: &Postgres) {
@@ -187,6 +192,7 @@ pub fn a_source_starts_at_a_time(kafka: &Kafka) {
     assert_eq!(run(&time, &["--state=state"]).unwrap(), "{\"n\":3}\n");
     assert_eq!(run("24h", &["--state=state"]).unwrap(), "");
     assert!(run("24h", &["--state=state", "--rebuild"]).unwrap_err().contains("is compacted"));
+    assert_eq!(run("24h", &["--state=state", "--reset=s"]).unwrap().lines().count(), 3);
     assert!(run("yesterday", &[]).unwrap_err().contains("an age such as"));
 }
 

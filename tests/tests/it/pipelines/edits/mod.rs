@@ -3,6 +3,7 @@
 mod logs;
 mod mysql;
 mod random;
+mod resets;
 mod tables;
 
 use squall_test_servers::{Broker, Kafka, Mysql, Postgres, S3, wait_for};
@@ -31,12 +32,17 @@ fn resume(run: &mut Run, flags: &str) {
 #[test]
 fn tables_are_rebuilt_and_reconciled() {
     let postgres = Postgres::start();
+    let redis = Broker::redis();
     tables::new_and_changed_readers_get_all_rows(&postgres);
-    tables::a_new_pipeline_finds_the_rows_that_were_deleted_meanwhile(&postgres, &Broker::redis());
+    tables::a_new_pipeline_finds_the_rows_that_were_deleted_meanwhile(&postgres, &redis);
     tables::keys_are_compared_as_the_target_stores_them(&postgres);
     tables::rejected_rows_prevent_a_deletion(&postgres);
     tables::a_replaced_target_is_reported_until_a_rebuild(&postgres);
     tables::stale_rows_of_tied_tables_are_deleted(&postgres);
+    resets::a_redis_stream_is_read_again(&postgres, &redis);
+    resets::a_jetstream_stream_is_read_again(&postgres);
+    resets::an_mqtt_session_gives_only_its_queued_messages(&postgres);
+    resets::a_replication_slot_takes_a_new_snapshot(&postgres);
 }
 
 #[test]
@@ -54,6 +60,7 @@ fn topics_are_replayed_and_random_edits_leave_every_target_right() {
     logs::totals_before_since_are_reported(&kafka, &postgres);
     logs::a_source_starts_at_a_time(&kafka);
     logs::a_rejected_message_is_sent_again(&kafka);
+    resets::a_topic_with_a_group_is_read_again(&kafka, &postgres);
     random::run(&kafka, &postgres, 1..2, 4);
 }
 
@@ -90,6 +97,10 @@ fn objects_are_replayed_unless_they_have_changed() {
     s3.put("in/1.jsonl", "{\"n\":1}\n{\"n\":5}\n");
     resume(&mut run, "--rebuild");
     run.assert_fails("1.jsonl");
+    assert!(run.log().contains("from only the present files, use --reset on the source"), "{}", run.log());
+
+    resume(&mut run, "--reset s");
+    wait_for_total(&run, 100);
 }
 
 mod soak {
