@@ -110,7 +110,7 @@ pub(crate) struct PipelineChange {
     pub name: String,
     /// `create`, `update`, `none` or `unknown`.
     pub action: &'static str,
-    /// The class of an update: `same-results`, `from-now-on` or `rebuild`.
+    /// The class of an update: `same-results`, `from-now-on`, `reset` or `rebuild`.
     pub edit: Option<&'static str>,
     /// A unified diff of the text, with literal secrets masked. Other changes follow, in lines that start with `~`.
     pub diff: String,

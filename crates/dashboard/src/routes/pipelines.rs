@@ -34,7 +34,7 @@ pub(super) async fn plan(Operator(viewer): Operator, Body(body): Upload) -> Resu
     let request = v1::PipelineRequest::from(body);
 
     match channel.pipelines().plan(with_deadline(request.clone())).await {
-        Ok(planned) => Ok(Json(change(planned.into_inner()))),
+        Ok(planned) => Ok(Json(change(planned.into_inner(), &request))),
         Err(status) => Err(with_problems(status, &channel, request).await),
     }
 }
@@ -46,7 +46,7 @@ pub(super) async fn apply(Operator(viewer): Operator, Body(body): Upload) -> Res
     match channel.pipelines().apply(with_deadline(request.clone())).await {
         Ok(applied) => {
             viewer.app.sampler.invalidate();
-            Ok(Json(change(applied.into_inner())))
+            Ok(Json(change(applied.into_inner(), &request)))
         }
         Err(status) => Err(with_problems(status, &channel, request).await),
     }
@@ -83,7 +83,7 @@ async fn with_problems(status: Status, channel: &Channel, request: v1::PipelineR
     status.into()
 }
 
-fn change(it: v1::PipelineChange) -> PipelineChange {
+fn change(it: v1::PipelineChange, request: &v1::PipelineRequest) -> PipelineChange {
     let action = match it.action() {
         Action::Create => "create",
         Action::Update => "update",
@@ -92,6 +92,7 @@ fn change(it: v1::PipelineChange) -> PipelineChange {
     };
     let edit = match it.edit() {
         Edit::SameResults => Some("same-results"),
+        Edit::FromNowOn if !request.reset.is_empty() => Some("reset"),
         Edit::FromNowOn => Some("from-now-on"),
         Edit::Rebuild => Some("rebuild"),
         Edit::Unspecified => None,

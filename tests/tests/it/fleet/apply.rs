@@ -278,6 +278,8 @@ fn a_replaced_aggregate_needs_a_reset_and_the_earlier_checkpoint_is_kept() {
     site.run("apply repo").expect(1, "--reset totals");
     site.run("submit repo/a.toml --update").expect(1, "SQ5044");
     site.run("plan submit repo/a.toml --update --reset rows").expect(0, "the reset empties `rows`, `totals`");
+    site.run("apply repo --dry-run --reset totals").expect(0, "leave out the rows that `rows` has already read");
+    site.run("apply repo --dry-run --reset rows").expect(0, "update a: empties the components that are reset");
 
     site.run("apply repo --reset rows").expect(0, "--checkpoint pre-upgrade");
     site.await_text("a.jsonl", "\"n\":200}");

@@ -204,7 +204,8 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     };
     views::warn(&shared_files(&files, &changes));
 
-    let mut report = Report { changes, pruned, failed: Vec::new(), is_dry_run: args.dry_run };
+    let has_reset = !args.edit.reset.is_empty();
+    let mut report = Report { changes, pruned, failed: Vec::new(), is_dry_run: args.dry_run, has_reset };
     if output != Output::Json {
         write(&report.diffs(output == Output::Wide))?;
     }

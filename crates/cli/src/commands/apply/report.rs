@@ -13,6 +13,8 @@ pub(super) struct Report {
     /// The pipelines that passed the check, but were refused, failed, were rolled back or did not start in time.
     pub failed: Vec<String>,
     pub is_dry_run: bool,
+    /// Whether the run has `--reset`, which the class of an edit does not tell.
+    pub has_reset: bool,
 }
 
 fn action(change: &v1::PipelineChange) -> &'static str {
@@ -33,6 +35,7 @@ impl Report {
                 _ if change.action() == Action::Create => ": continues from the killed pipeline's checkpoint",
                 Edit::SameResults => ": the results stay the same",
                 Edit::Rebuild => ": computes its results again",
+                Edit::FromNowOn if self.has_reset => ": empties the components that are reset",
                 Edit::FromNowOn => ": applies from now on; earlier output stays as it is",
             };
             text += &format!("{} {}{class}\n", action(change), change.name);
@@ -78,6 +81,7 @@ impl View for Report {
             let edit = match it.edit() {
                 Edit::Unspecified => None,
                 Edit::SameResults => Some("same-results"),
+                Edit::FromNowOn if self.has_reset => Some("reset"),
                 Edit::FromNowOn => Some("from-now-on"),
                 Edit::Rebuild => Some("rebuild"),
             };

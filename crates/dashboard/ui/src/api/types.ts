@@ -506,7 +506,7 @@ export interface PipelineChange {
   concerns: Concern[];
   /** A unified diff of the text, with literal secrets masked. Other changes follow, in lines that start with `~`. */
   diff: string;
-  /** The class of an update: `same-results`, `from-now-on` or `rebuild`. */
+  /** The class of an update: `same-results`, `from-now-on`, `reset` or `rebuild`. */
   edit: string | null;
   /** Effects on running topologies and keyed state. Only a plan has these, `unplaced` and `concerns`. */
   effects: string[];

@@ -67,6 +67,10 @@ fn a_pipeline_is_checked_created_and_edited() {
     assert_eq!([&plan["action"], &plan["edit"]], ["update", "from-now-on"]);
     assert!(plan["diff"].as_str().unwrap().contains("2 AS n"), "{plan}");
 
+    let mut reset = edit.clone();
+    reset["reset"] = json!(["located"]);
+    assert_eq!(api.post("/pipelines/plan", &reset).json(200)["edit"], "reset");
+
     edit["expected_revision"] = 0.into();
     api.post("/pipelines/apply", &edit).json(409);
     edit["expected_revision"] = plan["revision"].clone();

@@ -19,6 +19,7 @@ const NEEDS_CHOICE = ["SQ5031", "SQ5044"];
 const EDITS: Record<string, string> = {
   "same-results": "The results stay the same.",
   "from-now-on": "The edit applies to rows that are read from now on. Earlier output stays as it is.",
+  reset: "The components that are reset start empty.",
   rebuild: "The results are computed again from the history.",
 };
 const MARKS: Record<string, Line["kind"]> = { "+": "added", "-": "removed", " ": "same" };
