@@ -1,8 +1,8 @@
 //! Turns the events of a subscription into batches. It does no I/O.
 //!
 //! A table without a key holds any number of rows, and an upsert adds to them. A result without a key has at most one,
-//! so each of its changes empties the table first. Each subscription also loads that row again, which replaces any others
-//! that a checkpoint has restored.
+//! so each of its changes empties the table first. Each subscription also loads that row again, which replaces any
+//! others that a checkpoint has restored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Refuses a reset that a position on a server would cut short.
 //!
 //! A reset empties the pipeline's own positions. A source that then finds one on its server would skip the records that
-//! the emptied state had counted. That position is not moved back, because the old version needs it if the edit is undone.
+//! the emptied state had counted. That position is not moved back, because the old version needs it if the edit is
+//! undone.
 
 use serde::{Deserialize, Serialize};
 

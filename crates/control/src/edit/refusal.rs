@@ -275,8 +275,8 @@ impl UnsafeEdit {
             Self::KeptPosition { name, option, starts_late, .. } => {
                 let start = if *starts_late { ", and an earlier start" } else { "" };
                 format!(
-                    "give `{name}` a `{option}` that has never been used{start}; to count from zero instead, reset only \
-                     the components after it"
+                    "give `{name}` a `{option}` that has never been used{start}; to count from zero instead, reset \
+                     only the components after it"
                 )
             }
             Self::TooLarge => "split it into several pipelines".to_owned(),

@@ -151,7 +151,7 @@ pub(super) fn warnings(comparison: &Comparison<'_>, modes: &Modes<'_>) -> Vec<St
     warnings
 }
 
-/// Fails if a rollback would start a bolt empty, because a reset has dropped its state, and not give it all earlier rows.
+/// Fails if a rollback would not give all earlier rows to a bolt whose state a reset has dropped.
 pub(super) fn check_rollback(comparison: &Comparison<'_>) -> Result<(), UnsafeEdit> {
     let reads_everything =
         |source: &Node| comparison.starts_empty(source) && source.reads_history && named_position(source).is_none();

@@ -29,7 +29,10 @@ fn assert_reset_warns(old: &Version, text: &str, component: &str, expected: &str
 fn a_reset_needs_a_position_that_no_version_has_used() {
     for source in [GROUP, REDIS, NATS] {
         let text = reading(source);
-        let is_refused = |old: &Version, text: &str| matches!(old.review(text, &["sales"]), Err(UnsafeEdit::KeptPosition { value, .. }) if value == "first");
+        let is_refused = |old: &Version, text: &str| {
+            let outcome = old.review(text, &["sales"]);
+            matches!(outcome, Err(UnsafeEdit::KeptPosition { value, .. }) if value == "first")
+        };
 
         let first = Version::of(&text);
         assert!(is_refused(&first, &text), "{source}");
