@@ -203,8 +203,8 @@ impl StoreError {
             }
             codes::CHECKPOINT_INCOMPATIBLE => {
                 "undo the change, or start without the checkpoint, read the input from the start and write to new, \
-                 empty targets; in a pipeline, --rebuild computes the state again from the history, and \
-                 --reset COMPONENT starts that and everything after it empty"
+                 empty targets; in a pipeline, --rebuild computes the state again from the history or names another \
+                 way, while --reset of the bolt counts from zero, without the earlier rows"
             }
             codes::NO_CHECKPOINT => "check the name or path, and that `squall checkpoints` lists a checkpoint",
             _ => "check that the checkpoint store is reachable and that its settings are correct",
