@@ -72,10 +72,6 @@ pub use squall_types::{
     Tuple, Value, duration,
 };
 
-/// Deprecated name of `DeliveryStats`.
-#[deprecated(note = "renamed to `DeliveryStats`")]
-pub type Books = DeliveryStats;
-
 /// Compiles the guides' examples as doctests.
 #[cfg(doctest)]
 mod guides {

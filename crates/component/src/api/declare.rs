@@ -99,12 +99,6 @@ impl Declarer {
         self
     }
 
-    /// Deprecated name of `keyed_state`.
-    #[deprecated(note = "renamed to `keyed_state`")]
-    pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
-        self.keyed_state::<K, V>(table)
-    }
-
     /// Returns the declared streams and tables.
     pub fn into_parts(mut self) -> (Vec<StreamDecl>, Tables) {
         if self.on_error.is_some() {

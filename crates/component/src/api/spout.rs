@@ -129,14 +129,7 @@ pub trait Spout: Send + 'static {
     ///
     /// With the default, `None`, every failed root counts as abandoned. A local run with abandoned roots exits with
     /// code 1.
-    #[expect(deprecated, reason = "existing spouts override the old name")]
     fn abandoned(&self) -> Option<u64> {
-        self.given_up()
-    }
-
-    /// Deprecated name of `abandoned`.
-    #[deprecated(note = "renamed to `abandoned`")]
-    fn given_up(&self) -> Option<u64> {
         None
     }
 }

@@ -55,13 +55,6 @@ impl<Id> SpoutCollector<'_, Id> {
         }
     }
 
-    /// Deprecated name of `capacity`.
-    #[deprecated(note = "renamed to `capacity`")]
-    #[inline]
-    pub fn room(&self) -> usize {
-        self.capacity()
-    }
-
     /// Emits an untracked row on the default stream.
     #[inline]
     pub fn emit<R: IntoRow>(&mut self, row: R) {

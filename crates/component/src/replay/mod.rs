@@ -92,10 +92,6 @@ impl<S: Spout> Replay<S> {
     /// The default for [`max_queued`](Self::max_queued).
     pub const MAX_QUEUED: usize = 65_536;
 
-    /// Deprecated name of `MAX_QUEUED`.
-    #[deprecated(note = "renamed to `MAX_QUEUED`")]
-    pub const MOST_WAITING: usize = Self::MAX_QUEUED;
-
     /// Wraps the spout created by `make`, which is called now and again after each panic.
     pub fn new(make: impl Fn() -> S + Send + 'static, policy: ReplayPolicy) -> Self {
         Self {
@@ -128,13 +124,6 @@ impl<S: Spout> Replay<S> {
     pub fn max_queued(mut self, rows: usize) -> Self {
         self.max_queued = rows.max(1);
         self
-    }
-
-    /// Deprecated name of `max_queued`.
-    #[deprecated(note = "renamed to `max_queued`")]
-    #[must_use]
-    pub fn most_waiting(self, rows: usize) -> Self {
-        self.max_queued(rows)
     }
 
     /// Returns `true` if the inner spout may be asked for new rows.
@@ -316,11 +305,6 @@ impl<S: Spout> Spout for Replay<S> {
 
     fn abandoned(&self) -> Option<u64> {
         Some(self.given_up)
-    }
-
-    // Existing spouts that wrap a `Replay` call the old name.
-    fn given_up(&self) -> Option<u64> {
-        self.abandoned()
     }
 
     fn declare(&self, streams: &mut Declarer) {

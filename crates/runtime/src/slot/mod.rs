@@ -134,12 +134,6 @@ impl DeliveryStats {
     pub fn is_drained(&self) -> bool {
         !self.cut_short && self.left == 0 && self.hung.is_empty()
     }
-
-    /// Deprecated name of `is_drained`.
-    #[deprecated(note = "renamed to `is_drained`")]
-    pub fn is_whole(&self) -> bool {
-        self.is_drained()
-    }
 }
 
 /// A handle for reading a running slot's metrics.
@@ -568,12 +562,6 @@ impl Slot {
     /// Returns the current delivery statistics.
     pub fn delivery_stats(&self) -> DeliveryStats {
         DeliveryStats::of(&self.pool.registry.snapshot())
-    }
-
-    /// Deprecated name of `delivery_stats`.
-    #[deprecated(note = "renamed to `delivery_stats`")]
-    pub fn books(&self) -> DeliveryStats {
-        self.delivery_stats()
     }
 }
 

@@ -44,12 +44,6 @@ impl Outcome {
         self.books.is_drained()
     }
 
-    /// Deprecated name of `is_drained`.
-    #[deprecated(note = "renamed to `is_drained`")]
-    pub fn is_whole(&self) -> bool {
-        self.is_drained()
-    }
-
     /// Formats each component's errors and any abandoned or unfinished work, with suggested fixes. Returns an empty
     /// string if there were no problems.
     pub fn report(&self) -> String {

@@ -309,12 +309,6 @@ impl BoltHarness {
         self.outcomes.get(&row.0).cloned().unwrap_or(RowOutcome::Kept)
     }
 
-    /// Deprecated name of `outcome`.
-    #[deprecated(note = "renamed to `outcome`")]
-    pub fn fate(&mut self, row: RowNumber) -> RowOutcome {
-        self.outcome(row)
-    }
-
     #[track_caller]
     fn react(&mut self, call: impl FnOnce(&mut BoltDriver)) -> Reacted {
         let before = self.errors();

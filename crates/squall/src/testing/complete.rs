@@ -193,12 +193,6 @@ impl Completed {
         &self.books
     }
 
-    /// Deprecated name of `delivery_stats`.
-    #[deprecated(note = "renamed to `delivery_stats`")]
-    pub fn books(&self) -> &DeliveryStats {
-        self.delivery_stats()
-    }
-
     /// Returns the run's simulated duration.
     pub fn elapsed(&self) -> Duration {
         self.elapsed

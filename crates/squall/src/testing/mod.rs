@@ -287,7 +287,3 @@ pub use mock::Mock;
 pub use rows::{CapturedRow, Rows, assert_same_rows};
 pub use spout_harness::{SpoutCall, SpoutHarness};
 pub use time::{EPOCH, simulate};
-
-// Deprecated names. These are re-exports because a type alias would break `use RowFate::Acked`.
-#[doc(hidden)]
-pub use {bolt_harness::RowOutcome as RowFate, complete::RootOutcome as Fate};

@@ -137,15 +137,6 @@ impl<S: Spout> SpoutHarness<S> {
         called.map(|called| SpoutCall { rows, ids: called.ids, watermark: called.watermark, next: called.next })
     }
 
-    /// Deprecated name of `call_with_capacity`.
-    ///
-    /// # Errors
-    /// See [`call_with_capacity`](Self::call_with_capacity).
-    #[deprecated(note = "renamed to `call_with_capacity`")]
-    pub fn call_with_room(&mut self, room: usize) -> Result<SpoutCall<S::Id>, Failure> {
-        self.call_with_capacity(room)
-    }
-
     /// Acks the row with this ID.
     pub fn ack(&mut self, id: S::Id) {
         let driver = &mut self.driver;

@@ -9,7 +9,6 @@ mod connectors;
 mod guides;
 mod kit_errors;
 mod program;
-mod released_names;
 mod replay;
 mod runtime;
 mod slots;
