@@ -24,6 +24,6 @@ pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};
 #[doc(hidden)]
 pub use plan::physical;
-pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_arrival_time, uses_proctime};
+pub use plan::{Catalog, Query, StreamSchema, inputs, plan, uses_arrival_time, uses_proctime};
 pub use revision::{Notes, Revision};
 pub use sqlparser;

@@ -8,7 +8,7 @@ use squall::testing::{
 };
 use squall::{Bolt, BoltContext, Checkpoints, Collector, Declarer, Result, StateHandle, TopologyBuilder, Tuple, Value};
 use squall_operators::CHANGES;
-use squall_sql::stage::Accumulator;
+use squall_sql::physical::{Accumulator, Operator};
 
 use crate::common::{Pipeline, event, plan, result, rows};
 
@@ -159,13 +159,15 @@ impl Bolt for ReleasedCount {
 }
 
 #[test]
-#[expect(deprecated, reason = "the description has the released state version")]
 fn released_groups_whose_json_keys_are_equal_are_merged_across_tasks() {
     let sql = "SELECT to_jsonb(x) AS j, count(*) AS c FROM a GROUP BY 1";
     let query = plan(sql);
-    let stage = query.stages().last().expect("a stage");
-    let squall_sql::stage::Operator::Group(aggregation) = &stage.operator else { panic!("not a group") };
-    let (count, version) = (aggregation.aggregates[0].start(), stage.state_version().expect("state"));
+    let node = query.lowered().nodes.last().expect("a node");
+    let Operator::Aggregate(group) = &node.operator else { panic!("not a group") };
+    let count = group.aggregation.aggregates[0].start();
+    // The first of these is the version of the same layout in the first format.
+    let (version, _) = node.earlier_versions().remove(0);
+
     let mut old = Pipeline::new(1, 1).builder;
     old.bolt("q", move || ReleasedCount(count.clone(), None))
         .tasks(3)

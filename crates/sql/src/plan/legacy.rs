@@ -24,11 +24,6 @@ fn hash(text: &str, format: u32) -> u32 {
     if format == 1 { layout_version(text) } else { layout_version(&format!("{text} in format {format}")) }
 }
 
-/// Returns the version of this layout in the first format.
-pub(super) fn released_version(layout: &StateLayout) -> u32 {
-    layout_version(&text(layout))
-}
-
 /// Returns the other versions that a node with this layout reads, each with the labels of the parts that it lacks.
 pub(super) fn earlier_versions(layout: &StateLayout) -> Vec<(u32, String)> {
     let converted = (1..layout.format).map(|format| (hash(&text(layout), format), String::new()));
@@ -36,7 +31,7 @@ pub(super) fn earlier_versions(layout: &StateLayout) -> Vec<(u32, String)> {
 }
 
 /// Returns the versions in one format of the layout without some of its parts, each with the labels of those.
-pub(super) fn versions_before_additions(layout: &StateLayout, format: u32) -> Vec<(u32, String)> {
+fn versions_before_additions(layout: &StateLayout, format: u32) -> Vec<(u32, String)> {
     let without = |added: Vec<usize>| {
         let kept = layout.parts.iter().enumerate().filter(|(at, _)| !added.contains(at));
         let kept: Vec<_> = kept.map(|(_, part)| part.id.as_str()).collect();

@@ -44,7 +44,6 @@ mod schema;
 mod select;
 mod shares;
 mod spans;
-pub mod stage;
 mod subquery;
 mod supported;
 mod temporal;
@@ -59,7 +58,6 @@ mod windowing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
-use std::sync::OnceLock;
 
 pub use proctime::{uses_arrival_time, uses_proctime};
 pub use schema::{Catalog, StreamSchema};
@@ -147,8 +145,6 @@ fn plan_rewritten(sql: &str, mut query: sqlparser::ast::Query, catalog: &Catalog
 pub struct Query {
     /// The nodes before they are adapted to the query's readers. Their rows have no weights yet.
     plan: PhysicalPlan,
-    #[expect(deprecated, reason = "this caches the deprecated description")]
-    stages: OnceLock<Vec<stage::Stage>>,
     output: StreamSchema,
     /// The input streams, each with the columns that the query reads.
     streams: BTreeMap<String, BTreeSet<usize>>,
@@ -183,17 +179,6 @@ impl Query {
         &self.output
     }
 
-    /// Returns the stages, each after its inputs. The last one emits the results.
-    #[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
-    #[expect(deprecated, reason = "this returns the deprecated description")]
-    pub fn stages(&self) -> &[stage::Stage] {
-        self.stages.get_or_init(|| {
-            let mut plan = self.plan.clone();
-            rules::add_weights(&mut plan);
-            plan.nodes.iter().map(stage::Stage::describe).collect()
-        })
-    }
-
     /// Returns the nodes before they are adapted to the query's readers. Their rows have no weights yet.
     #[doc(hidden)]
     pub fn lowered(&self) -> &PhysicalPlan {
@@ -217,7 +202,7 @@ impl Query {
     /// A result that only appended now [has changes](StreamSchema::has_changes). Returns `None` if results would have
     /// to be removed from another window, a join with a time bound, `OVER` by time or a user-defined function.
     pub fn with_retractions(&self, retracts: impl Fn(&str) -> bool) -> Option<Self> {
-        let mut query = Self { stages: OnceLock::new(), ..self.clone() };
+        let mut query = self.clone();
 
         if rules::retract_windows(&mut query.plan, retracts)? {
             let output = &mut query.output;

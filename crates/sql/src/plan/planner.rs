@@ -1,7 +1,6 @@
 //! The binder's state, and the last step from a tree to a [`Query`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
 
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use squall_types::{Column, DataType, Value};
@@ -250,7 +249,6 @@ impl<'a> Planner<'a> {
             explanation: explain::explain(&tree, &plan),
             removal_steps: super::removals::RemovalSteps::of(&tree),
             plan,
-            stages: OnceLock::new(),
             streams: self.streams.clone(),
             tables: self.tables.clone(),
             timed_by_arrival: self.timed_by_arrival.clone(),

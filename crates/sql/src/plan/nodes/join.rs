@@ -116,7 +116,7 @@ pub struct TemporalJoin {
     pub conditions: Vec<Expr>,
     /// Whether left rows without a match are emitted.
     pub outer: bool,
-    /// Whether the right rows are the [versions](crate::stage::VERSIONS) of a table. They are then in the order of their
+    /// Whether the right rows are the [versions](crate::physical::VERSIONS) of a table. They are then in the order of their
     /// changes, whatever their times, and their last column is not true for a deletion.
     pub is_table: bool,
 }
