@@ -63,14 +63,6 @@ pub enum Error {
         /// The valid names.
         known: String,
     },
-    /// A module whose API must be compared is not in rustdoc's output.
-    #[error("cannot compare `{module}` as `{path}`; correct the paths in xtask/src/api.rs")]
-    NoModule {
-        /// The module's current path.
-        module: String,
-        /// The path at which it is compared.
-        path: String,
-    },
     /// A system package is missing and could not be installed.
     #[error("this task needs the package {package}; install it and run the task again")]
     MissingPackage {

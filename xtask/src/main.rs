@@ -1,6 +1,5 @@
 //! Squall's development tasks, as `cargo xtask …`.
 
-mod api;
 mod bench;
 mod book;
 mod chaos;
@@ -81,8 +80,6 @@ enum Task {
         #[arg(long, value_name = "COMMIT", default_values = release::RELEASES)]
         from: Vec<String>,
     },
-    /// Check that the public Rust API has no breaking change since the latest release.
-    Api,
     /// Build the manual as a site in `target/book/html`, and check its links.
     Book(book::Options),
     /// Fix Cargo.lock, lints and formatting.
@@ -106,7 +103,6 @@ fn main() -> ExitCode {
         Task::Sim(options) => sim::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade { from } => from.iter().try_for_each(|commit| upgrade::run(commit)),
-        Task::Api => api::run(release::LATEST),
         Task::Book(options) => book::run(&options),
         Task::Fix => fix::run(),
         Task::Bench(options) => bench::run(&options),

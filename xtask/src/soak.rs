@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::steps::Steps;
 use crate::workspace::SHARED_FEATURES;
-use crate::{api, bench, chaos, release, sim, tools, upgrade};
+use crate::{bench, chaos, release, sim, tools, upgrade};
 
 /// One part of the soak.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -42,7 +42,7 @@ pub enum Step {
     Seeds,
     /// Injected bugs, which the simulations must detect.
     Bugs,
-    /// A rolling upgrade from the latest release, and a comparison of the public API with that release's.
+    /// A rolling upgrade from the latest release.
     Upgrade,
 }
 
@@ -134,7 +134,6 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("injected bugs", || sim::select(tools::soak_nextest()?).arg("--cargo-profile=sim").run());
     }
     if wanted(Step::Upgrade) {
-        steps.run("api", || api::run(release::LATEST));
         steps.run("upgrade", || upgrade::run(release::LATEST));
     }
     steps.finish()

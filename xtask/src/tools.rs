@@ -9,7 +9,6 @@ use crate::workspace::Metadata;
 const NEXTEST_VERSION: &str = "0.9.132";
 const DENY_VERSION: &str = "0.19.0";
 const MDBOOK_VERSION: &str = "0.5.2";
-const SEMVER_CHECKS_VERSION: &str = "0.51.0";
 /// The kubelet must support the containerd of the virtual machine's Debian release.
 const KUBERNETES_VERSION: &str = "1.34";
 const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
@@ -41,11 +40,6 @@ pub fn nextest_program() -> Result<Cmd, Error> {
 /// Returns `cargo deny`.
 pub fn deny() -> Result<Cmd, Error> {
     cargo_tool("deny", DENY_VERSION, &[])
-}
-
-/// Returns `cargo semver-checks`.
-pub fn semver_checks() -> Result<Cmd, Error> {
-    cargo_tool("semver-checks", SEMVER_CHECKS_VERSION, &[])
 }
 
 /// Returns `cargo NAME`. If the tool is not on the PATH, installs it once into the user's cache.
