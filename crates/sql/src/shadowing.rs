@@ -11,30 +11,11 @@ use crate::{Functions, aggregate};
 /// A query cannot contain this qualifier without quotes.
 const QUALIFIER: &str = "(user)";
 
-/// The aggregates that take precedence over a user-defined function, as they did in release 0.2.0. Add no name here.
-const RESERVED: [&str; 15] = [
-    "approx_count_distinct",
-    "approx_quantile",
-    "avg",
-    "bool_and",
-    "bool_or",
-    "count",
-    "max",
-    "min",
-    "stddev",
-    "stddev_pop",
-    "stddev_samp",
-    "sum",
-    "var_pop",
-    "var_samp",
-    "variance",
-];
-
 /// Qualifies the calls to `functions` that the planner would otherwise resolve itself.
 pub(crate) fn qualify(query: &mut ast::Query, functions: &Functions) {
     let is_shadowed = |name: &str| {
         let is_special = aggregate::is_aggregate(name) || ["grouping", "now", "proctime"].contains(&name);
-        is_special && !RESERVED.contains(&name) && functions.get(name).is_some()
+        is_special && functions.get(name).is_some()
     };
     let _ = crate::visit::expressions_mut(query, |expr| {
         if let ast::Expr::Function(function @ ast::Function { over: None, .. }) = expr

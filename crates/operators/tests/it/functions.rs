@@ -152,7 +152,10 @@ fn a_function_that_cannot_be_opened_prevents_the_start() {
 }
 
 #[test]
-fn a_registered_function_keeps_a_name_that_has_become_an_aggregate() {
+fn a_registered_function_replaces_an_aggregate_of_its_name() {
+    let pipeline = plain("max").query("q", "SELECT max(n) FROM a");
+    assert_same_rows(rows(&pipeline.run(Mock::rows([event("x", 4, 0)]), Mock::new()), "q"), [(15,)]);
+
     let pipeline = plain("median").query("q", "SELECT median(n), sum(MEDIAN(n)) AS s FROM a GROUP BY median(n)");
     assert_eq!(pipeline.catalog.streams["q"].columns[0].name, "median");
     assert_same_rows(rows(&pipeline.run(Mock::rows([event("x", 4, 0)]), Mock::new()), "q"), [(15, 15)]);
