@@ -59,9 +59,6 @@ pub struct KillArgs {
     /// Maximum time for in-flight rows to finish after the sources stop [default: the topology's message timeout]
     #[arg(short = 'w', long, value_name = "DURATION", value_parser = seconds)]
     after: Option<Duration>,
-    /// Same as --after, written as `kill NAME --wait 30s`
-    #[arg(value_name = "DURATION", value_parser = seconds, requires = "wait", conflicts_with = "after", hide = true)]
-    within: Option<Duration>,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -437,7 +434,7 @@ async fn checkpoints_of(session: &mut Session, name: &str) -> Result<Option<Chec
 
 /// Runs `squall kill`.
 pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, CliError> {
-    let wait_ms = args.after.or(args.within).map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
+    let wait_ms = args.after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let request = v1::KillRequest { mutation: Client::mutation()?, name: args.name.clone(), wait_ms };
     let call = |link| {
         let request = request.clone();

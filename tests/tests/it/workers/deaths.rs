@@ -232,7 +232,7 @@ async fn a_resubmitted_topology_does_not_inherit_earlier_losses() {
     is_made_good(&cluster, "worker-1").await;
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
     oracle.makes_progress().await;
-    assert!(cluster.squall(&["kill", "oracle", "--wait", "1h"]).status.success());
+    assert!(cluster.squall(&["kill", "oracle", "--after", "1h", "--wait"]).status.success());
     let known = lost();
     assert!(known > 0, "a process with counts was killed");
     let submitted = oracle.version(&cluster, &[]);

@@ -32,7 +32,7 @@ async fn a_submitted_topology_runs_on_all_workers_pauses_and_ends() {
     oracle.goes_on(1_000).await;
 
     // As in Storm, the wait is an upper limit: the topology ends as soon as nothing is in flight.
-    let killed = cluster.squall(&["kill", "oracle", "--wait", "1h"]);
+    let killed = cluster.squall(&["kill", "oracle", "--after", "1h", "--wait"]);
     assert!(killed.status.success(), "{}", String::from_utf8_lossy(&killed.stderr));
     let gone = || async {
         let alive = slots.iter().any(|slot| std::path::Path::new(&format!("/proc/{}", slot.pid)).exists());

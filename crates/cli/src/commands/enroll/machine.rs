@@ -36,7 +36,7 @@ pub(super) struct MachineArgs {
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
     /// Tag that components can require for placement, such as gpu; may be repeated
-    #[arg(long = "tag", alias = "tags", value_name = "TAG", value_delimiter = ',', value_parser = label)]
+    #[arg(long = "tag", value_name = "TAG", value_delimiter = ',', value_parser = label)]
     tags: Vec<String>,
     /// Failure zone of the machine, such as a rack; executors are spread across zones
     #[arg(long, value_parser = label)]
