@@ -105,12 +105,11 @@ mod tests {
             amber(of("b"), LATE, "late in b", ""),
             red(of("a"), codes::NO_PROGRESS, "pending", ""),
             amber(of("a"), LATE, "late", ""),
-            crate::health::released::concern(amber(
-                "worker w".to_owned(),
-                codes::SLOT_OUT_OF_MEMORY,
-                "slot 0 of a: memory",
-                "",
-            )),
+            v1::Concern {
+                topology: "a".to_owned(),
+                slot: Some((&crate::testing::slot("w", 0)).into()),
+                ..amber("worker w".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of a: memory", "")
+            },
             amber(of("a"), codes::COMPONENT_PROBLEM, "cannot connect", ""),
         ];
         let expected =

@@ -13,7 +13,6 @@ mod nodes;
 pub(crate) mod opening;
 pub(crate) mod outdated;
 pub(crate) mod progress;
-pub(crate) mod released;
 mod restored;
 pub(crate) mod rollouts;
 pub(crate) mod shortfall;

@@ -156,13 +156,12 @@ mod tests {
 
     use super::*;
     use crate::health::issues::amber;
-    use crate::health::released;
     use crate::testing::{History, running, slot, topology, worker};
 
     /// Diagnoses `words`, which has a slot on `a` and one on `b`. The arguments are the reports of the first.
     fn diagnose(
         edit: impl FnOnce(&mut serde_json::Value),
-        issue: Option<(Code, &str)>,
+        issue: Option<v1::Concern>,
         stats: v1::SlotStats,
     ) -> Diagnosis {
         let mut history = History::new(1);
@@ -174,18 +173,26 @@ mod tests {
         history.submits_edited("words", None, &[], edit);
         history.assigns("words", &[slot("a", 0), slot("b", 0)]);
 
-        let issue = issue.map(|(code, cause)| released::concern(amber("worker a".to_owned(), code, cause, "")));
         let issues = [(worker("a"), Vec::from_iter(issue))].into();
         let first = slot("a", 0);
-        let stats = released::stats(v1::SlotStats { topology: "words".to_owned(), ..stats });
+        let stats = v1::SlotStats { topology: "words".to_owned(), ..stats };
 
         let metrics = [(&first, &stats)].into();
         let evidence = Evidence { reported: &reported, issues: &issues, daemons: &BTreeMap::new(), metrics };
         evidence.diagnose(&history.state).remove(&topology("words")).unwrap()
     }
 
-    fn faults(issue: Option<(Code, &str)>, waiting_for: &str) -> Vec<Fault> {
-        let checkpoints = Some(v1::CheckpointStats { waiting_for: waiting_for.to_owned(), ..Default::default() });
+    /// Returns an issue of the first slot.
+    fn issue(code: Code) -> v1::Concern {
+        v1::Concern {
+            topology: "words".to_owned(),
+            slot: Some((&slot("a", 0)).into()),
+            ..amber("worker a".to_owned(), code, "slot 0 of words: no answer", "")
+        }
+    }
+
+    fn faults(issue: Option<v1::Concern>, unanswered: Option<v1::Slot>) -> Vec<Fault> {
+        let checkpoints = Some(v1::CheckpointStats { unanswered, ..Default::default() });
         let diagnosis = diagnose(|_| {}, issue, v1::SlotStats { checkpoints, ..Default::default() });
         diagnosis.symptoms.into_iter().map(|it| it.fault).collect()
     }
@@ -208,29 +215,31 @@ mod tests {
     #[test]
     fn links_and_disks_are_read_from_the_reports_of_the_right_slot() {
         let link = [Fault::Link(worker("b"))];
-        let unreached = |cause| faults(Some((codes::SLOT_UNREACHED, cause)), "");
+        let peers: Vec<v1::Slot> = vec![(&slot("c", 0)).into(), (&slot("b", 0)).into()];
+        let unreached = v1::Concern { peers, ..issue(codes::SLOT_UNREACHED) };
+        let of_other_topology = v1::Concern { topology: "words-2".to_owned(), ..unreached.clone() };
+        let of_other_slot = v1::Concern { slot: Some((&slot("a", 1)).into()), ..unreached.clone() };
 
-        assert_eq!(unreached("slot 0 of words cannot reach c/0 at h:1 (refused), b/0 at h:2 (timed out)"), link);
-        assert_eq!(unreached("slot 0 of words-2 cannot reach b/0 at h:2 (timed out)"), []);
-        assert_eq!(unreached("slot 1 of words cannot reach b/0 at h:2 (timed out)"), []);
+        assert_eq!(faults(Some(unreached), None), link);
+        assert_eq!(faults(Some(of_other_topology), None), []);
+        assert_eq!(faults(Some(of_other_slot), None), []);
 
-        assert_eq!(faults(None, "slot b/0 (it has not answered)"), link);
-        assert_eq!(faults(None, "slot b/0 to restore its state and connect"), []);
-        assert_eq!(faults(None, "the checkpoint store"), []);
+        assert_eq!(faults(None, Some((&slot("b", 0)).into())), link);
+        assert_eq!(faults(None, None), []);
 
-        assert_eq!(faults(Some((DISK_FULL, "slot 0 of words: the topology is paused")), ""), [Fault::Disk]);
+        assert_eq!(faults(Some(issue(DISK_FULL)), None), [Fault::Disk]);
     }
 
     #[test]
     fn a_silent_checkpoint_store_is_a_server_that_the_worker_cannot_reach() {
         let with_checkpoints =
             |description: &mut serde_json::Value| description["checkpoints"] = json!({ "interval": "1s" });
-        let issue = Some((codes::CHECKPOINT_STORE_FAILED, "slot 0 of words: no answer"));
+        let issue = Some(issue(codes::CHECKPOINT_STORE_FAILED));
 
         let symptom =
             Symptom { worker: worker("a"), fault: Fault::Server, cause: "slot 0 of words: no answer".to_owned() };
-        assert_eq!(diagnose(with_checkpoints, issue, v1::SlotStats::default()).symptoms, [symptom]);
-        assert_eq!(faults(issue, ""), []);
+        assert_eq!(diagnose(with_checkpoints, issue.clone(), v1::SlotStats::default()).symptoms, [symptom]);
+        assert_eq!(faults(issue, None), []);
     }
 
     #[test]

@@ -135,12 +135,11 @@ fn the_issue_of_a_slot_is_listed_once_and_counts_for_its_topology() {
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
     let mut seen = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
-    let issue = released::concern(amber(
-        "worker w1".to_owned(),
-        codes::SLOT_OUT_OF_MEMORY,
-        "slot 0 of words was killed",
-        "wait",
-    ));
+    let issue = v1::Concern {
+        topology: "words".to_owned(),
+        slot: Some((&slot("w1", 0)).into()),
+        ..amber("worker w1".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of words was killed", "wait")
+    };
     seen.concerns.insert(worker("w1"), vec![issue]);
     let expected = concern(v1::Health::Amber, "worker w1", "SQ8032");
     assert_eq!(health_issues(&history, &leading(&voters(1)), Some(&seen), false), [expected]);

@@ -21,7 +21,6 @@ use crate::api::convert::link::{message, slot_report};
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
 use crate::core::Core;
-use crate::health::released;
 use crate::leader::clocks::MAX_SKEW;
 use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMessage};
 use crate::soft_state::DaemonReport;
@@ -226,7 +225,7 @@ impl LinkHandler {
                     // If the queue is full, the worker misses the response and times out by itself.
                     let _ = self.outbound.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
-                    let concerns = beat.concerns.into_iter().take(MAX_ISSUES).map(released::concern).collect();
+                    let concerns = beat.concerns.into_iter().take(MAX_ISSUES).collect();
                     self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
                     let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
                     self.announce_masters(&mut welcome);
@@ -243,7 +242,7 @@ impl LinkHandler {
                         leaving,
                     })
                 }
-                Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(released::stats(stats)))),
+                Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(stats))),
                 Kind::ProbeResult(result) => {
                     LeaderMessage::Event(Event::Probed { id: ProbeId(result.id), answered: result.answered })
                 }
