@@ -20,8 +20,8 @@ use crate::plant::Bug;
 use crate::scenario::Scenario;
 
 pub const PORT: u16 = 7400;
-/// The feature level before this build's.
-const BEFORE: u32 = Supported::NEWEST.get() as u32 - 1;
+/// The feature level of the previous release.
+const BEFORE: u32 = Supported::PREVIOUS_RELEASE.get() as u32;
 /// The number of revisions between two hashes of the whole state. Hashing at every revision would cost as much as the
 /// rest of the simulation. An idle state is always hashed.
 const HASHED: u64 = 8;

@@ -74,11 +74,11 @@ enum Task {
     Sim(sim::Options),
     /// Inject faults into a real cluster in network namespaces. Needs root.
     Chaos(chaos::Options),
-    /// Test a rolling upgrade from earlier commits.
+    /// Test a rolling upgrade from the latest release.
     Upgrade {
-        /// The commit to upgrade from; may be given several times.
-        #[arg(long, value_name = "COMMIT", default_values = release::RELEASES)]
-        from: Vec<String>,
+        /// The commit to upgrade from, which must not be older than that release.
+        #[arg(long, value_name = "COMMIT", default_value = release::LATEST)]
+        from: String,
     },
     /// Build the manual as a site in `target/book/html`, and check its links.
     Book(book::Options),
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
         }
         Task::Sim(options) => sim::run(&options),
         Task::Chaos(options) => chaos::run(&options),
-        Task::Upgrade { from } => from.iter().try_for_each(|commit| upgrade::run(commit)),
+        Task::Upgrade { from } => upgrade::run(&from),
         Task::Book(options) => book::run(&options),
         Task::Fix => fix::run(),
         Task::Bench(options) => bench::run(&options),

@@ -1,9 +1,8 @@
 //! `cargo xtask release-check`: the checks that take hours, and that only a release needs.
 
 use crate::error::Error;
-use crate::release::{LATEST, RELEASES};
 use crate::steps::Steps;
-use crate::{deploy, install, soak, tools, upgrade};
+use crate::{deploy, install, soak, tools};
 
 /// One part of the check.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -14,8 +13,6 @@ pub enum Step {
     Containers,
     /// A million files in a followed folder.
     Files,
-    /// A rolling upgrade from each release before the latest, which `cargo xtask soak upgrade` covers.
-    Upgrades,
 }
 
 /// Runs the given steps, or all if none is given.
@@ -39,13 +36,6 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Files) {
         steps.run("files", || soak::soak_tests("squall-connectors", "file::many::soak::"));
-    }
-    if wanted(Step::Upgrades) {
-        for commit in RELEASES {
-            if commit != LATEST {
-                steps.run(commit, || upgrade::run(commit));
-            }
-        }
     }
 
     steps.finish()

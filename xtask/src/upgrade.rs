@@ -6,9 +6,6 @@ use crate::shell::Cmd;
 use crate::workspace::{Metadata, SHARED_FEATURES};
 use crate::{testing, tools};
 
-/// The first feature level that has checkpoints.
-const CHECKPOINT_LEVEL: u64 = 7;
-
 /// The file that declares the newest feature level.
 const LEVEL_FILE: &str = "crates/control/src/level.rs";
 
@@ -24,7 +21,6 @@ pub fn run(from: &str) -> Result<(), Error> {
     testing::build_programs()?;
     tools::nextest()?
         .args(["--package=squall-tests", SHARED_FEATURES, "upgrade::", "with_an_older_sdk"])
-        .args((level < CHECKPOINT_LEVEL).then_some("--filterset=not test(with_checkpoints)"))
         .env("SQUALL_BINARY_OF_BEFORE", folder.join("debug/squall"))
         .env("SQUALL_PROGRAM_OF_BEFORE", folder.join("debug/examples/oracle"))
         .env("SQUALL_LEVEL_OF_BEFORE", level.to_string())

@@ -209,6 +209,7 @@ impl Worker {
             address: address(number, 7_500),
             slots: load.slots,
             capacity: Some(Resources { cpu_percent: 800, memory_mib: 16_384 }),
+            slot_level: squall_proto::slot::LEVEL,
             ..Hello::default()
         };
         let gone = |_| Box::new(Status::unavailable("the stream has ended"));

@@ -2,7 +2,7 @@
 //! carry that metadata.
 
 use serde::{Deserialize, Serialize};
-use squall_types::cluster::{FeatureLevel, RequestId, UnixMillis, UserName};
+use squall_types::cluster::{RequestId, UnixMillis, UserName};
 
 use crate::Line;
 
@@ -25,9 +25,6 @@ const FORMAT: u8 = 1;
 const MAX_BYTES: usize = 1_024;
 
 impl Author {
-    /// The first feature level at which membership changes record their author.
-    pub const LEVEL: FeatureLevel = FeatureLevel::new(3);
-
     /// Encodes the author.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![FORMAT];

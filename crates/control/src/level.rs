@@ -3,12 +3,11 @@
 use squall_types::cluster::FeatureLevel;
 
 use crate::registry::RegistryCommand;
-use crate::{Audit, Command, RollbackReason, UpgradeStep};
+use crate::{Audit, Command, Refusal, RollbackReason, State, UpgradeStep};
 
 /// The highest feature level that a build supports. This is the newest level, unless the build is held at an older one.
 ///
-/// The level determines which commands the build can decode and, from level 3, whether it understands the
-/// [`Author`](crate::Author) of a membership change.
+/// The level determines which commands the build can decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Supported(FeatureLevel);
 
@@ -17,6 +16,10 @@ impl Supported {
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
     pub const NEWEST: FeatureLevel = FeatureLevel::new(12);
+
+    /// The level of the previous release. A leader changes nothing in a cluster below it, so only `apply` knows the
+    /// earlier levels, which it needs for stored logs.
+    pub const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel::new(12);
 
     /// The first level with tokens that can only read results.
     pub const RESULT_TOKENS: FeatureLevel = FeatureLevel::new(12);
@@ -30,9 +33,6 @@ impl Supported {
 
     /// The first level with the [registry](crate::registry), and with pipelines that the masters compile.
     pub const REGISTRY: FeatureLevel = FeatureLevel::new(9);
-
-    /// The first level with [`Lifecycle::Restored`](crate::Lifecycle::Restored).
-    pub const RESTORED: FeatureLevel = FeatureLevel::new(9);
 
     /// The first level at which the leader moves stuck topologies.
     pub const HEALING: FeatureLevel = FeatureLevel::new(9);
@@ -56,12 +56,6 @@ impl Supported {
 
     /// The first level with [`RollbackReason::Degraded`].
     pub const DEGRADED: FeatureLevel = FeatureLevel::new(7);
-
-    /// The first level at which masters understand topologies with checkpoints.
-    pub const CHECKPOINTS: FeatureLevel = FeatureLevel::new(7);
-
-    /// The first level at which masters parse durations such as `1.5s`, `1m30s` and `1d` in a description.
-    pub const COMPOUND_DURATIONS: FeatureLevel = FeatureLevel::new(7);
 
     /// The first level at which masters store cells.
     pub const CELLS: FeatureLevel = FeatureLevel::new(6);
@@ -145,9 +139,38 @@ impl Command {
     }
 }
 
+impl State {
+    /// Checks that a leader of this release may propose a command. Below [`Supported::PREVIOUS_RELEASE`], that is only
+    /// one that leads to a higher level, because an older master could apply any other differently.
+    ///
+    /// # Errors
+    /// Fails if the cluster's feature level is too low.
+    pub fn admits(&self, command: &Command) -> Result<(), Refusal> {
+        if !matches!(command, Command::ReportMember { .. } | Command::RaiseLevel(_) | Command::RewindClock(_)) {
+            self.require_level(Supported::PREVIOUS_RELEASE)?;
+        }
+        self.may_propose(command)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leader::tests::history::History;
+
+    #[test]
+    fn a_cluster_of_an_older_release_only_raises_its_level() {
+        let current = FeatureLevel::new(9);
+        let old = History::at_level(1, current).state;
+        let change = Command::Audit(Audit::BackupTaken);
+
+        assert_eq!(
+            old.admits(&change),
+            Err(Refusal::NeedsHigherLevel { needed: Supported::PREVIOUS_RELEASE, current })
+        );
+        assert_eq!(old.admits(&Command::RaiseLevel(Supported::NEWEST)), Ok(()));
+        assert_eq!(History::new(1).state.admits(&change), Ok(()));
+    }
 
     #[test]
     fn the_supported_level_is_clamped_to_the_builds_range() {

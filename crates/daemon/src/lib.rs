@@ -21,6 +21,7 @@ mod peers;
 mod pending;
 mod probe;
 pub mod redact;
+pub mod releases;
 pub mod s3;
 mod sealing;
 

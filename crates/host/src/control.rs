@@ -179,7 +179,7 @@ impl<'a> Control<'a> {
             Event::Received(Some(Down::Cell(response))) => self.relay.receive(response),
             Event::Call(call) => {
                 let daemon = self.daemon.as_ref().filter(|_| self.greeted);
-                self.relay.send(call, daemon.map(|daemon| (&daemon.up, self.daemon_level)))?;
+                self.relay.send(call, daemon.map(|daemon| &daemon.up));
             }
             Event::Received(Some(Down::Orders(orders))) => self.apply_orders(orders).await?,
             Event::Received(Some(Down::MastersHeard(_))) => self.last_contact = Instant::now(),
@@ -321,11 +321,11 @@ impl<'a> Control<'a> {
     }
 
     async fn begin(&mut self, orders: &Orders) -> Result<(), HostError> {
+        if self.daemon_level < slot::OLDEST_LEVEL {
+            return Err(HostError::OldWorker);
+        }
         if let Some((name, _)) = orders.attachments.iter().find(|(name, _)| !self.attachments.join(name).is_file()) {
             return Err(HostError::NoAttachment(name.to_owned()));
-        }
-        if orders.topology.checkpoints.is_some() && self.daemon_level < slot::FILES_LEVEL {
-            return Err(HostError::NoCheckpoints);
         }
         let program = (self.build)(orders.topology.clone()).map_err(HostError::Misfit)?;
         let program = program.with_store(self.relay.store()).with_fencing_scope(orders.fencing_scope());

@@ -48,12 +48,9 @@ pub enum HostError {
     /// The worker started the slot without one of the topology's attachments.
     #[error("the worker did not provide the attachment {0:?}; upgrade the worker")]
     NoAttachment(String),
-    /// The topology uses the store, which the worker does not support.
-    #[error("the worker is too old to store source positions; upgrade the worker")]
-    NoStore,
-    /// The topology has checkpoints, which the worker does not support.
-    #[error("the worker is too old to run a topology with checkpoints; upgrade the worker")]
-    NoCheckpoints,
+    /// The worker's slot protocol is too old.
+    #[error("the worker's release is older than 0.5.0, which this program needs; upgrade the worker")]
+    OldWorker,
     /// The topology does not match this program.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
@@ -74,7 +71,7 @@ impl HostError {
             Self::Stuck { .. } => codes::SLOT_STUCK,
             Self::Certificate(_) => codes::SLOT_CERTIFICATE,
             Self::NoAttachment(_) => codes::PACKAGE_NOT_HAD,
-            Self::NoStore | Self::NoCheckpoints => codes::LEVEL_OUT_OF_REACH,
+            Self::OldWorker => codes::LEVEL_OUT_OF_REACH,
             Self::Misfit(_) => codes::SLOT_MISFIT,
             Self::Start(error) => error.code(),
         }
@@ -94,9 +91,7 @@ impl HostError {
             Self::Certificate(_) => {
                 "remove the slot's file under keys in the worker's data directory, and kill the slot"
             }
-            Self::NoAttachment(_) | Self::NoStore | Self::NoCheckpoints => {
-                "run the same release on the workers as on the masters"
-            }
+            Self::NoAttachment(_) | Self::OldWorker => "run the same release on the workers as on the masters",
             Self::Misfit(_) => "submit the topology again, with the program that produced its description",
             Self::Start(error) => error.next_step(),
         }

@@ -20,8 +20,6 @@ use squall_types::Code;
 use squall_types::cluster::checkpoint_files::transfer_time;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use crate::HostError;
-
 /// The timeout of an operation. A worker answers sooner, but it drops responses if the slot is not reading them.
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// A worker takes at most this multiple of a file's transfer time, even if it tries the bucket and two masters.
@@ -65,32 +63,16 @@ impl Relay {
         if self.pending.len() < slot::MAX_CELL_REQUESTS { self.calls.1.recv().await } else { None }
     }
 
-    /// Sends a call to the worker, given its stream and protocol level if it is connected.
-    ///
-    /// # Errors
-    /// Fails if the worker is too old. The slot then exits, because such a worker would not pass on its health reports.
-    pub(super) fn send(&mut self, call: Call, worker: Option<(&mpsc::Sender<FromSlot>, u32)>) -> Result<(), HostError> {
+    /// Sends a call to the worker, given its stream if it is connected.
+    pub(super) fn send(&mut self, call: Call, worker: Option<&mpsc::Sender<FromSlot>>) {
         let Call { request, reply } = call;
-        let Some((stream, level)) = worker else { return Ok(()) };
-        if level < slot::CELLS_LEVEL {
-            return Err(HostError::NoStore);
-        }
-        let needed = match request.file.as_ref().and_then(|file| file.kind.as_ref()) {
-            Some(Kind::GetRange(_)) => slot::LARGE_FILES_LEVEL,
-            Some(_) => slot::FILES_LEVEL,
-            None => slot::CELLS_LEVEL,
-        };
-        if level < needed {
-            // Ignore errors, because the caller may have timed out.
-            let _ = reply.send(Outcome::Error("the worker is too old to store checkpoints; upgrade it".to_owned()));
-            return Ok(());
-        }
+        let Some(stream) = worker else { return };
+
         self.last_id += 1;
         let request = CellRequest { id: self.last_id, ..request };
         if stream.try_send(FromSlot { kind: Some(from_slot::Kind::Cell(request)) }).is_ok() {
             self.pending.insert(self.last_id, reply);
         }
-        Ok(())
     }
 
     /// Completes the call that a response belongs to.
@@ -243,13 +225,13 @@ impl Store for WorkerStore {
 mod tests {
     use super::*;
 
-    /// Reads a cell through a worker of this level, which calls `then` once it has the request.
-    async fn get(level: u32, then: impl FnOnce(&mut Relay)) -> Result<Option<Cell>, StoreError> {
+    /// Reads a cell through a worker that calls `then` once it has the request.
+    async fn get(then: impl FnOnce(&mut Relay)) -> Result<Option<Cell>, StoreError> {
         let (mut relay, (stream, _received)) = (Relay::new(), mpsc::channel(1));
         let store = relay.store();
         let worker = async {
             let call = relay.next().await.unwrap();
-            assert_eq!(relay.send(call, Some((&stream, level))).is_ok(), level >= slot::CELLS_LEVEL);
+            relay.send(call, Some(&stream));
             then(&mut relay);
         };
         tokio::join!(store.get("key"), worker).0
@@ -263,25 +245,12 @@ mod tests {
                 relay.receive(CellResponse { id, outcome });
             }
         };
-        assert_eq!(get(slot::LEVEL, respond).await.unwrap(), Some(Cell::new(7, "x".into())));
+        assert_eq!(get(respond).await.unwrap(), Some(Cell::new(7, "x".into())));
     }
 
     #[tokio::test]
-    async fn a_worker_without_file_support_is_never_sent_a_file_operation() {
-        let (mut relay, (stream, mut received)) = (Relay::new(), mpsc::channel(1));
-        let store = relay.store();
-        let worker = async {
-            let call = relay.next().await.unwrap();
-            relay.send(call, Some((&stream, slot::FILES_LEVEL - 1))).unwrap();
-        };
-        let error = tokio::join!(store.get_file("a"), worker).0.unwrap_err();
-        assert!(error.to_string().contains("too old") && received.try_recv().is_err(), "{error}");
-    }
-
-    #[tokio::test]
-    async fn an_old_or_lost_worker_fails_the_call() {
-        assert!(get(slot::CELLS_LEVEL - 1, |_| {}).await.is_err());
-        let lost = get(slot::LEVEL, Relay::disconnect).await.unwrap_err();
+    async fn a_lost_worker_fails_the_call() {
+        let lost = get(Relay::disconnect).await.unwrap_err();
         assert!(lost.to_string().contains("not connected") && !lost.is_permanent(), "{lost}");
     }
 }

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use squall_control::{Command, Envelope, Line, Outcome};
 use squall_proto::internal::IdentifyRequest;
 use squall_raft::{ProposeError, Raft, ReadError};
-use squall_types::cluster::{
-    ClusterId, FeatureLevel, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName,
-};
+use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName};
 use tokio::sync::{Mutex, Semaphore, watch};
 
 use crate::api::denials::Denials;
@@ -134,7 +132,7 @@ impl Core {
 
     /// Like [`decide`](Self::decide), but does not wait for a rewind of the cluster time.
     pub(crate) async fn propose(&self, meta: ProposalMeta, command: Command) -> Answer<Outcome> {
-        self.read().may_propose(&command)?;
+        self.read().admits(&command)?;
         let ProposalMeta { request, at, expected, actor, origin } = meta;
         let at = at.unwrap_or_else(|| self.wall_time());
         let envelope = Envelope { request, at, actor, origin, expected, command };
@@ -181,12 +179,6 @@ impl Core {
             };
             Fault::new(grpc, error.code(), error, error.next_step()).with_retry(error.retry())
         })
-    }
-
-    /// Passes a read barrier, and checks that the cluster has reached a feature level.
-    pub(crate) async fn barrier_at(&self, level: FeatureLevel) -> Answer<()> {
-        self.barrier().await?;
-        Ok(self.read().require_level(level)?)
     }
 
     /// Returns the addresses of all members.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) use squall_daemon::chain;
+use squall_daemon::releases::{OldPrograms, TOO_OLD};
 use squall_raft::StopReason;
 use squall_types::cluster::ClusterId;
 use squall_types::{Code, codes};
@@ -52,6 +53,12 @@ pub enum NodeError {
         /// The other masters' cluster.
         theirs: ClusterId,
     },
+    /// Deployed topologies have programs that this release cannot run.
+    #[error(transparent)]
+    OldPrograms(OldPrograms),
+    /// Masters from before the previous release are running.
+    #[error("these masters are older than 0.5.0, or are held at an older feature level: {}", .0.join(", "))]
+    OldMasters(Vec<String>),
     /// The certificate cannot be used.
     #[error("cannot use this master's certificate")]
     Certificate(#[source] Arc<crate::certs::MaterialError>),
@@ -71,6 +78,7 @@ impl NodeError {
             Self::Log(reason) => reason.code(),
             Self::Packages(error) => error.code(),
             Self::Stray { .. } => codes::STORE_OF_ANOTHER_CLUSTER,
+            Self::OldPrograms(_) | Self::OldMasters(_) => TOO_OLD,
             Self::Certificate(error) => error.code(),
             Self::Monitoring(error) => error.code(),
             Self::Part { .. } | Self::Serve(_) => codes::PART_ENDED,
@@ -91,6 +99,11 @@ impl NodeError {
                  to join the listed cluster, empty the directory and run `squall masters replace NAME`, or \
                  replace a node that has joined with `squall nodes remove NAME` and `squall nodes add --master`"
                 .to_owned(),
+            Self::OldPrograms(_) => OldPrograms::NEXT_STEP.to_owned(),
+            Self::OldMasters(_) => {
+                "upgrade the cluster to 0.5.0 first and remove `hold_level`, or stop all its nodes and upgrade them together"
+                    .to_owned()
+            }
             Self::Certificate(error) => error.next_step().to_owned(),
             Self::Monitoring(error) => error.next_step().to_owned(),
             Self::Part { .. } | Self::Serve(_) => "restart the master, and report this error with its log".to_owned(),

@@ -11,17 +11,11 @@ use squall_types::cluster::{
 
 use crate::internal;
 
-/// The protocol level of this build. Earlier levels are also supported.
+/// The protocol level of this build.
 pub const LEVEL: u32 = 6;
 
-/// The first level at which a worker relays cell requests.
-pub const CELLS_LEVEL: u32 = 4;
-
-/// The first level at which a worker relays operations on checkpoint files.
-pub const FILES_LEVEL: u32 = 5;
-
-/// The first level at which a worker relays large files, and reads of their ranges.
-pub const LARGE_FILES_LEVEL: u32 = 6;
+/// The level of the previous release. A worker, and a program that takes checkpoints, need at least this one.
+pub const OLDEST_LEVEL: u32 = 6;
 
 /// The maximum number of cell requests that a slot has in flight.
 pub const MAX_CELL_REQUESTS: usize = 8;

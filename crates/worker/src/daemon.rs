@@ -423,13 +423,7 @@ impl Daemon {
                     .to_owned(),
             slot: None,
         });
-        let concerns = self
-            .core
-            .health_issues()
-            .into_iter()
-            .chain(persist_error)
-            .chain(limits_error)
-            .chain(self.parts.cells.issue());
+        let concerns = self.core.health_issues().into_iter().chain(persist_error).chain(limits_error);
         let new = WorkerStatus { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
         status.send_if_modified(|status| {
             let changed = **status != new;

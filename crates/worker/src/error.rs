@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use squall_daemon::certs::MaterialError;
 use squall_daemon::http::NotServed;
+use squall_daemon::releases::{OldPrograms, TOO_OLD};
 use squall_types::{Code, codes};
 
 /// An error that stops a worker or prevents it from starting.
@@ -49,6 +50,9 @@ pub enum WorkerError {
     /// The monitoring endpoints cannot be served.
     #[error("cannot serve the monitoring endpoints")]
     Monitoring(#[source] Arc<NotServed>),
+    /// Slots have programs that this release cannot run.
+    #[error(transparent)]
+    OldPrograms(OldPrograms),
     /// Slots cannot run as the configured user.
     #[error("{0}")]
     InvalidUser(String),
@@ -75,6 +79,7 @@ impl WorkerError {
             Self::Disk { .. } | Self::PathTooLong(_) => codes::WORKER_DISK,
             Self::Certificate(error) => error.code(),
             Self::Monitoring(error) => error.code(),
+            Self::OldPrograms(_) => TOO_OLD,
             Self::InvalidUser(_) => codes::NO_SLOT_USER,
             Self::NotMigrated(_) => codes::STATE_LOST,
             Self::Part { .. } => codes::WORKER_PART_ENDED,
@@ -93,6 +98,7 @@ impl WorkerError {
             Self::PathTooLong(_) => "set a shorter data_dir",
             Self::Certificate(error) => error.next_step(),
             Self::Monitoring(error) => error.next_step(),
+            Self::OldPrograms(_) => OldPrograms::NEXT_STEP,
             Self::InvalidUser(_) => {
                 "run the worker as root and set slots.run_as to a local user, or unset slots.run_as"
             }

@@ -59,11 +59,6 @@ impl Keys {
         Self { folder, authorities, cache: Arc::default() }
     }
 
-    /// Returns `true` if slots must use TLS.
-    pub(crate) const fn uses_tls(&self) -> bool {
-        self.authorities.is_some()
-    }
-
     /// Returns the CAs that sign daemon certificates, in DER.
     pub(crate) fn authorities(&self) -> Vec<Vec<u8>> {
         self.authorities.as_ref().map(|current| current()).unwrap_or_default()

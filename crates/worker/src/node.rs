@@ -139,7 +139,7 @@ impl Node {
         let (last_seen, last_seen_receiver) = watch::channel(Arc::default());
 
         // A shutdown can begin before the event loop has adopted the running slots.
-        let persisted = store.read()?;
+        let persisted = store.read_at_start()?;
         let (desired_slots, slots) = watch::channel(Arc::new(persisted.wanted));
         let drain = Drain { worker: name.clone(), readiness: is_ready, slots, timeout: config.drain_timeout };
         let prober = Prober::new(&network, secured.probes);

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
+use squall_daemon::releases::OldPrograms;
 use squall_daemon::{Sha256, replace_file};
 
 use crate::core::PersistedState;
@@ -119,6 +120,24 @@ impl Store {
         }
     }
 
+    /// Like [`read`](Self::read), but fails if a slot is to run a cached program that is too old for this release.
+    pub(crate) fn read_at_start(&self) -> Result<PersistedState, WorkerError> {
+        let state = self.read()?;
+
+        let mut old = OldPrograms::default();
+        for slot in state.wanted.values() {
+            if let Some(package) = slot.program.package
+                && let Ok(file) = std::fs::metadata(self.packages().join(package.to_string()))
+                && let Ok(topology) = serde_json::from_str(&slot.description)
+            {
+                old.check(&topology, file.len());
+            }
+        }
+
+        old.into_result().map_err(WorkerError::OldPrograms)?;
+        Ok(state)
+    }
+
     /// Writes and deletes a small file. Returns the error, unless the disk is only full.
     pub(crate) fn write_error(&self) -> Option<String> {
         let path = self.folder.join("write-check");
@@ -216,6 +235,26 @@ mod tests {
             let read = decode(&format!("{MAGIC} {}\n{changed}\n", checksum(&changed)));
             prop_assert!(read.is_ok() || read == Err("unknown format, possibly from a newer release"));
         }
+    }
+
+    #[test]
+    fn a_slot_with_a_binary_of_release_0_4_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../pipeline/tests/released/0.4.0/cluster/node.tar.gz");
+        let mut tar = std::process::Command::new("tar");
+        assert!(tar.args(["--no-same-owner", "-xzf"]).arg(archive).current_dir(&dir).status().unwrap().success());
+
+        // The archive lacks that binary, and the other topologies run a script.
+        let store = Store::open(&dir.path().join("n1/worker"), None).unwrap();
+        let slots = store.read_at_start().unwrap().wanted;
+
+        let counts = slots.values().find(|slot| slot.program.topology.as_str() == "counts").unwrap();
+        let binary = store.packages().join(counts.program.package.unwrap().to_string());
+        std::fs::File::create(binary).unwrap().set_len(2 << 20).unwrap();
+
+        let error = store.read_at_start().unwrap_err().to_string();
+        assert!(error.ends_with(": counts (run `squall upgrade`)"), "{error}");
     }
 
     #[test]

@@ -168,6 +168,7 @@ impl WorkerHost {
             epoch: now.desired.epoch,
             revision: now.desired.revision,
             reports: self.reports(&now),
+            slot_level: squall_proto::slot::LEVEL,
             ..v1::Hello::default()
         }
     }

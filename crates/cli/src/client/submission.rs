@@ -4,19 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use squall_proto::v1::cluster_client::ClusterClient;
-use squall_proto::{Failure, v1};
+use squall_proto::v1;
 use squall_types::cluster::Attachments;
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
-use squall_types::{Retry, codes};
 
 use super::package::Package;
 use super::session::Session;
 use super::upload;
 use crate::error::CliError;
-
-/// The first feature level at which masters keep attachments. Older masters would drop them silently.
-const ATTACHMENTS_LEVEL: u64 = 6;
 
 /// The value of `--attach`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,23 +123,11 @@ impl Submission {
         }
     }
 
-    /// Checks that the cluster supports the submission.
-    ///
-    /// # Errors
-    /// Fails if there are attachments and some masters are too old to keep them.
-    pub async fn check_cluster(&self, session: &mut Session) -> Result<(), CliError> {
-        if self.attachments.is_empty() {
-            return Ok(());
-        }
-        require_level(session, ATTACHMENTS_LEVEL, "attachments").await
-    }
-
     /// Stores the program and the attachments on the masters.
     ///
     /// # Errors
-    /// Fails if [`check_cluster`](Self::check_cluster) or an upload fails.
+    /// Fails if an upload fails.
     pub async fn upload(&self, session: &mut Session) -> Result<(), CliError> {
-        self.check_cluster(session).await?;
         if let Some(program) = &self.program {
             upload::upload(session, program).await?;
         }
@@ -153,23 +136,6 @@ impl Submission {
         }
         Ok(())
     }
-}
-
-/// Fails if the cluster is below the feature level that these `features` need.
-pub async fn require_level(session: &mut Session, needed: u64, features: &str) -> Result<(), CliError> {
-    let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
-    let level = session.client.call_or_stale(call).await?.feature_level;
-    if level >= needed {
-        return Ok(());
-    }
-    Err(CliError::Refused(Failure {
-        grpc: tonic::Code::FailedPrecondition,
-        code: codes::LEVEL_OUT_OF_REACH,
-        cause: format!("{features} require feature level {needed}, but the cluster is at level {level}"),
-        next_step: "upgrade all masters; `squall -o wide masters` shows their levels".to_owned(),
-        retry: Retry::Later,
-        leader: None,
-    }))
 }
 
 #[cfg(test)]

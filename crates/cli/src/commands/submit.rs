@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use squall_api::model;
-use squall_control::Supported;
 use squall_control::scaling::{Policy, Range};
 use squall_pipeline::Guarantee;
 use squall_proto::v1;
@@ -20,7 +19,7 @@ use super::placement::{executor, named, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
 use super::views;
 use crate::client::package::{Package, describe};
-use crate::client::submission::{Attach, Submission, require_level};
+use crate::client::submission::{Attach, Submission};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Client, Session};
 use crate::error::{CliError, PipelineError};
@@ -164,10 +163,6 @@ impl TopologyArgs {
             }
             None => Prepared::from(self.binary()?),
         };
-        if self.update && self.edit.first().is_some() {
-            // Earlier masters would ignore the option.
-            require_level(session, Supported::STORED_NAMES.get(), "resets and rebuilds").await?;
-        }
         for Attach { name, path } in &self.attach {
             prepared.submission.attach(name, path)?;
         }
@@ -366,7 +361,6 @@ pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, Cl
     let what = match &args.what {
         PlanCommand::Submit(what) => {
             let prepared = what.prepare(session).await?;
-            prepared.submission.check_cluster(session).await?;
             guarantees.clone_from(&prepared.guarantees);
             What::Submit(what.header(&prepared))
         }

@@ -52,7 +52,7 @@ impl LossRecorder {
     /// Proposes the next loss if one is due, and releases the incarnations unless a loss blocks them.
     pub fn flush(&mut self, cx: Context<'_>, actions: &mut Vec<Action>) {
         // A loss that needs a higher feature level must not block the command that raises the level.
-        let next = self.losses.front().filter(|loss| cx.state.may_propose(loss).is_ok());
+        let next = self.losses.front().filter(|loss| cx.state.admits(loss).is_ok());
         self.is_blocking = next.is_some();
 
         let is_due = match self.phase {

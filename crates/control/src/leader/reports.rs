@@ -8,7 +8,7 @@ use squall_types::cluster::{
 };
 
 use crate::registry::{RegistryCommand, SlotAddress};
-use crate::{Command, Deployed, Line, State, Supported};
+use crate::{Command, Deployed, Line, State};
 
 /// The state of a slot's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -195,9 +195,6 @@ impl SlotReports {
 
     /// Returns the commands that record newly running incarnations. Call this before [`update`](Self::update).
     pub(super) fn unrecorded(&self, state: &State, worker: &WorkerName, reports: &[SlotReport]) -> Vec<Command> {
-        if state.level() < Supported::UPGRADES {
-            return Vec::new();
-        }
         let known = self.workers.get(worker);
         let mut new: BTreeMap<(TopologyName, TopologyVersion), BTreeMap<SlotId, SlotIncarnation>> = BTreeMap::new();
         for report in reports.iter().filter(|report| report.is_running()) {
@@ -224,10 +221,6 @@ impl SlotReports {
         worker: &WorkerName,
         reports: &[SlotReport],
     ) -> Option<Command> {
-        if state.level() < Supported::REGISTRY {
-            return None;
-        }
-
         let unrecorded = |report: &SlotReport| {
             let slot = report.slot(worker);
 

@@ -11,7 +11,7 @@ use super::assessment::Assessment;
 use super::cells;
 use super::opening::Opening;
 use crate::registry::UseStage;
-use crate::{Command, Deployed, Stage, State, Supported};
+use crate::{Command, Deployed, Stage, State};
 
 /// The minimum time after the switch before a new version can pass its trial. A version is rolled back only if it has
 /// been worse for this long.
@@ -49,7 +49,7 @@ fn must_open(state: &State, old: &Deployed, new: &Deployed) -> bool {
         && old.shape().attachments() == new.shape().attachments();
     let tries_secret = state.secret_uses(new.name()).any(|(_, used)| used.stage == UseStage::OnTrial);
 
-    new.shape().origin().is_some() && state.level() >= Supported::DEGRADED && (!is_same || tries_secret)
+    new.shape().origin().is_some() && (!is_same || tries_secret)
 }
 
 /// Returns `true` if a topology has switched to a version that the leader has not yet seen open. The answer is in the

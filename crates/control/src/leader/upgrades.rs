@@ -11,7 +11,7 @@ use super::protocol::Context;
 use super::reports::{SlotReport, SlotReports};
 use super::workers::{Workers, is_lost};
 use super::{migrations, rollouts, trial};
-use crate::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, Supported, UpgradeStep};
+use crate::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, UpgradeStep};
 
 /// The extra time, after the standby period, that a process of the new version gets to finish restarting.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
@@ -241,13 +241,7 @@ impl Upgrades {
                 is_opening: trial::is_opening(state, topology),
                 awaits_secret: rollouts::awaits_turn(state, topology),
             };
-            let to = match self.next(name, &view, now)? {
-                // Older masters cannot decode this reason.
-                UpgradeStep::Undo(RollbackReason::Degraded(message)) if state.level() < Supported::DEGRADED => {
-                    UpgradeStep::Undo(RollbackReason::Failing { slot: topology.slots().next()?.clone(), message })
-                }
-                to => to,
-            };
+            let to = self.next(name, &view, now)?;
             Some(Command::StepUpgrade { name: name.clone(), since: standby.since(), to })
         };
         let announce = |it: &Deployed| trial::announce(state, it, assessments.of(it.name()), cluster_time);

@@ -13,7 +13,7 @@ use super::load::Load;
 use super::unit::Chains;
 use super::{Decision, Policy, Sample, Samples};
 use crate::leader::{Context, Workers};
-use crate::{Command, Deployed, Lifecycle, Scale, State, Supported};
+use crate::{Command, Deployed, Lifecycle, Scale, State};
 
 /// A window is divided into this many parts. A component grows only if it is overloaded in all of them.
 const PARTS: usize = 3;
@@ -118,7 +118,6 @@ impl Autoscaler {
         }
         report.workers_wanted = Some(cores.workers_wanted(cx.state, cores_wanted, may_shrink));
         self.report = Arc::new(report);
-        decisions.retain(|_| cx.state.level() >= Supported::AUTOSCALING);
         decisions.into_iter().map(|(topology, decision)| command(topology, decision)).collect()
     }
 }

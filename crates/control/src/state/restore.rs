@@ -22,7 +22,8 @@ impl State {
     #[must_use]
     pub fn into_new_cluster(mut self, cluster: ClusterId, heads: Heads, has_package: impl Fn(BlobId) -> bool) -> Self {
         self.cluster = cluster;
-        self.level = self.level.max(Supported::RESTORED);
+        // The new cluster has no master of an older release to wait for.
+        self.level = self.level.max(Supported::PREVIOUS_RELEASE);
 
         self.workers.clear();
         self.registry.nodes.clear();

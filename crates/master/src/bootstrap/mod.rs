@@ -14,7 +14,7 @@ use squall_types::cluster::{MasterName, RaftId};
 
 pub(crate) use cluster_check::stray;
 pub(crate) use core::{Formation, Founder, Identity};
-pub(crate) use search::{Found, Offer, Search};
+pub(crate) use search::{Found, Offer, Search, ask};
 pub(crate) use seeding::distribute_seed;
 pub(crate) use service::FormationService;
 pub(crate) use wire::identity;

@@ -132,7 +132,7 @@ impl Search<'_> {
 }
 
 /// Requests a master's identity. On failure, returns the TLS error if there was one.
-pub(super) async fn ask(peers: &Peers, at: &str, local: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
+pub(crate) async fn ask(peers: &Peers, at: &str, local: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
     let mut client = FormationClient::new(peers.channel(at));
     let request = internal::IdentifyRequest { address: local.address.clone(), raft_id: local.id.get() };
     let answer = tokio::time::timeout(TIMEOUT, client.identify(request)).await.map_err(|_| None)?;

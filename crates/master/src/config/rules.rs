@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use squall_control::Supported;
+
 use super::{Exposure, MasterConfig, Results, Violation, partial};
 
 impl MasterConfig {
@@ -29,6 +31,9 @@ impl MasterConfig {
         }
         if self.limits.checkpoint_writes.get() < 1 << 20 {
             broken.push(Violation::WritesTooSlow { writes: self.limits.checkpoint_writes });
+        }
+        if self.supported().get() < Supported::PREVIOUS_RELEASE {
+            broken.push(Violation::TooLow { key: "hold_level", least: "the previous release's level" });
         }
         broken.extend(self.list());
         broken

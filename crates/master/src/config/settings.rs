@@ -39,7 +39,7 @@ squall_daemon::settings! {
         "Directory for persistent data. Unset: under the service's state directory, `/var/lib/squall` for root, or the user's data directory.";
     "insecure", insecure, None,
         "Allow remote connections without TLS or tokens. Anyone who can reach the port controls the cluster. Logs a warning at every start.";
-    "hold_level", hold_level, Some("3"),
+    "hold_level", hold_level, Some("12"),
         "Highest feature level that this master enables. The cluster's level rises to the highest that all masters enable, and never falls. Pin the previous level during an upgrade to keep rollback possible. Unset: the newest level of this build.";
     "http.listen", http.listen, None,
         "Address that serves the dashboard, `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string disables it.";

@@ -66,6 +66,13 @@ fn the_commented_file_shows_the_defaults() {
 }
 
 #[test]
+fn a_level_before_that_of_the_previous_release_cannot_be_held() {
+    let errors = refused("hold_level = 9", &[], &[]);
+    assert!(errors.len() == 1 && errors[0].contains("hold_level is less than"), "{errors:?}");
+    assert_eq!(loaded("hold_level = 12", &[], &[]).config.hold_level, Some(12));
+}
+
+#[test]
 fn values_are_accepted_as_other_tools_write_them() {
     let file = "data_dir = \"~/squall\"\nlisten = \"localhost:7400\"\nmasters = [\"localhost:7400\"]\n\
         [log]\nlevel = \"INFO\"\n[limits]\nmessage = \"512Mi\"\n[workers]\nheartbeat = \"1.5s\"\n";

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use squall_control::{Audit, Command, Supported};
+use squall_control::{Audit, Command};
 use squall_proto::v1;
 use squall_types::cluster::{MasterName, UnixMillis, WorkerName};
 use squall_types::{codes, duration};
@@ -133,8 +133,7 @@ impl Core {
             return None;
         }
 
-        let can_rewind = self.read().level() >= Supported::CLOCK_REWIND;
-        (can_rewind && self.confirms(now, client)).then_some(now)
+        self.confirms(now, client).then_some(now)
     }
 
     /// Rewinds the cluster time if a wrong clock has moved it ahead. `client` is the time in a caller's request id.

@@ -75,7 +75,6 @@ pub(crate) struct LeaderHandle {
     /// Cancelled when the term ends.
     pub ended: CancellationToken,
     pub heartbeat: Duration,
-    pub old_workers: parking_lot::Mutex<crate::stores::checkpoint_files::OldWorkers>,
     #[cfg(feature = "simulation")]
     pub liveness: watch::Receiver<squall_control::leader::Workers>,
 }

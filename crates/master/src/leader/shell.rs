@@ -94,7 +94,6 @@ impl Shell {
             plan_requests: 0.into(),
             ended,
             heartbeat: settings.heartbeat,
-            old_workers: crate::stores::checkpoint_files::OldWorkers::new(Instant::now()).into(),
             #[cfg(feature = "simulation")]
             liveness: shell.liveness.subscribe(),
         };

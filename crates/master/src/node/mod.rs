@@ -9,6 +9,7 @@ mod result_server;
 mod run;
 mod serve;
 mod store;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -29,6 +30,7 @@ use crate::env::Env;
 use crate::error::{NodeError, chain};
 use crate::http::Readiness;
 use crate::metrics::{Kind, Metrics};
+use crate::stores::blobs::BlobStore;
 use lifecycle::Lifecycle;
 pub(crate) use lifecycle::blobs as open_packages;
 pub use run::run;
@@ -86,14 +88,14 @@ impl Node {
     /// Starts a master. It finds or forms its cluster in the background, and then serves calls.
     ///
     /// # Errors
-    /// Fails if it cannot listen, or if the data on its disk is invalid.
+    /// Fails if it cannot listen, if the data on its disk is invalid, or if its cluster is too old to upgrade.
     pub async fn start(config: MasterConfig, secured: Secured, env: Env) -> Result<Self, NodeError> {
         let listening = env.network.bind(config.listen).await;
         let (address, incoming) =
             listening.map_err(|source| NodeError::Listen { address: config.listen, source: Arc::new(source) })?;
         let blobs = lifecycle::blobs(&config, &env).await?;
-        let (store, name) = store::Store::open(&config, config.called(address), &env)?;
-        let local = Arc::new(own_identity(&config, address, &name, store.id()));
+        let (store, local) = open_log(&config, address, &blobs, &secured, &env).await?;
+        let name = local.name.clone();
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "still starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
@@ -269,6 +271,23 @@ async fn watch_certificate(
 
 fn name_of(core: &Core, master: RaftId) -> String {
     core.read().members().get(&master).map_or_else(|| master.to_string(), |it| it.membership.name.to_string())
+}
+
+/// Opens the Raft log, and checks that this release can take it over.
+async fn open_log(
+    config: &MasterConfig,
+    address: SocketAddr,
+    blobs: &BlobStore,
+    secured: &Secured,
+    env: &Env,
+) -> Result<(store::Store, Arc<LocalMaster>), NodeError> {
+    let (store, name) = store::Store::open(config, config.called(address), env)?;
+    let local = own_identity(config, address, &name, store.id());
+
+    if let Some(state) = store.state() {
+        upgrade::check(&state, blobs, &local, &Peers::new(env.network.clone(), secured.client())).await?;
+    }
+    Ok((store, Arc::new(local)))
 }
 
 fn own_identity(config: &MasterConfig, address: SocketAddr, name: &MasterName, id: RaftId) -> LocalMaster {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_control::{Outcome, State};
+use squall_control::{Outcome, State, Supported};
 use squall_raft::store::{Batch, seed};
 use squall_raft::{Contents, Dial, Disk, Identity, Member, Running, Settings, StopReason, StorageError};
 use squall_types::cluster::{ClusterId, MasterName, RaftId};
@@ -12,7 +12,7 @@ use crate::bootstrap::{Founder, LocalMaster};
 use crate::config::MasterConfig;
 use crate::env::Env;
 use crate::error::NodeError;
-use crate::stores::machine::Machine;
+use crate::stores::machine::{Machine, empty};
 use squall_daemon::Peers;
 
 /// A master's Raft log, before the Raft host runs on it.
@@ -62,6 +62,15 @@ impl Store {
     /// Returns the cluster that the disk belongs to.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.identity.cluster
+    }
+
+    /// Returns the state at the end of the log, if there is one. The Raft host reports a log that cannot be replayed.
+    pub(super) fn state(&self) -> Option<State> {
+        let (mut machine, shared) = Machine::new(empty(self.cluster()?), Supported::newest());
+        squall_raft::replay(&self.contents, &mut machine).ok()??;
+
+        let state = shared.read();
+        Some(state.clone())
     }
 
     /// Records that the disk belongs to a cluster. The leader then sends it the log.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use squall_control::Supported;
 use squall_control::registry::{RegistryCommand, SecretKeyId};
 use squall_daemon::SealingKey;
 use squall_proto::internal;
@@ -113,7 +112,7 @@ pub(crate) async fn maintain(core: Arc<Core>) {
     let has_initial_key = core.secret_key.read().is_some();
     loop {
         let id = core.read().secret_key();
-        let may_announce = has_initial_key && core.leading().is_ok() && core.read().level() >= Supported::REGISTRY;
+        let may_announce = has_initial_key && core.leading().is_ok();
         let result = match id {
             Some(id) => obtain(&core, id).await.map(drop),
             None if may_announce => establish(&core).await.map(drop),

@@ -10,6 +10,7 @@ mod checkpoint_files;
 mod clocks;
 mod deployments;
 mod events;
+mod old_releases;
 mod packages;
 mod recovery;
 mod store;

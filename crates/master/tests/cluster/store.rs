@@ -1,4 +1,4 @@
-//! Tests the `Store` service, and the feature level that cells and attachments require.
+//! Tests the `Store` service and attachments.
 
 use serde_json::{Value, json};
 use squall_proto::internal::store_client::StoreClient;
@@ -7,7 +7,7 @@ use squall_proto::{Failure, v1};
 use squall_types::{Code, codes};
 use tonic::transport::Channel;
 
-use crate::support::{Worker, alone, alone_with, header, hello, submission, submit, within};
+use crate::support::{Worker, alone, header, hello, submission, submit, within};
 
 /// Reads a cell of the cluster's first topology, `words`, or swaps it if `swap` has a version and a value.
 pub async fn access(channel: Channel, worker: &str, swap: Option<(u64, &'static str)>) -> Result<CellResult, Code> {
@@ -56,12 +56,4 @@ async fn a_submission_needs_valid_stored_attachments() {
         let refused = within(master.topologies().submit(submission(attaching(name)))).await.unwrap_err();
         assert_eq!(code(refused), expected);
     }
-}
-
-#[tokio::test]
-async fn a_cluster_at_level_5_refuses_cells_and_attachments() {
-    let master = alone_with(|config| config.hold_level = Some(5)).await;
-    assert_eq!(access(master.channel(), "w1", None).await, Err(codes::LEVEL_OUT_OF_REACH));
-    let refused = within(master.topologies().submit(submission(attaching("a")))).await.unwrap_err();
-    assert_eq!(code(refused), codes::LEVEL_OUT_OF_REACH);
 }

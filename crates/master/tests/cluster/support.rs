@@ -233,6 +233,7 @@ pub fn hello(name: &str) -> v1::Hello {
         address: format!("{name}:7500"),
         slots: 4,
         capacity: Some(v1::Resources { cpu_percent: 800, memory_mib: 8_192 }),
+        slot_level: squall_proto::slot::LEVEL,
         ..v1::Hello::default()
     }
 }

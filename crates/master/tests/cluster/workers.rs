@@ -36,6 +36,19 @@ async fn a_worker_of_another_cluster_is_rejected() {
 }
 
 #[tokio::test]
+async fn a_worker_from_before_the_previous_release_is_told_to_upgrade() {
+    let master = alone().await;
+    let Err(status) = Worker::attach(&master, v1::Hello { slot_level: 0, ..hello("w1") }).await else {
+        panic!("it was let in")
+    };
+
+    let failure = Failure::from_status(&status).unwrap();
+    assert_eq!(failure.code.to_string(), "SQ5048");
+    assert!(failure.cause.contains("upgrade it"), "{}", failure.cause);
+    assert!(workers(&master).await.is_empty());
+}
+
+#[tokio::test]
 async fn a_worker_with_a_stale_incarnation_is_rejected_and_reported_until_it_has_a_newer_one() {
     let master = alone().await;
     drop(Worker::attach(&master, v1::Hello { incarnation: 5, ..hello("w1") }).await.unwrap());

@@ -40,11 +40,7 @@ impl Cells {
         };
 
         let begin = |channel, request| async move { StoreClient::new(channel).begin_upload(request).await };
-        let grant = match self.ask_masters(request.clone(), CELL_TIMEOUT, begin).await {
-            // Masters before release 0.5 have no bucket.
-            Err(AccessError::Unsupported) => return Ok(None),
-            grant => grant?,
-        };
+        let grant = self.ask_masters(request.clone(), CELL_TIMEOUT, begin).await?;
         let Some((signed, url)) = grant.signed.as_ref().and_then(|it| Some((it, it.urls.first()?))) else {
             return Ok(None);
         };

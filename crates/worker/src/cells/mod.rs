@@ -19,7 +19,7 @@ use squall_proto::internal::store_client::StoreClient;
 use squall_proto::internal::{
     AccessFileRequest, AccessRequest, CellOperation, CellResult, FileOperation, FileResult, SlotIssue,
 };
-use squall_proto::{Failure, MAX_RESPONSE_BYTES, files};
+use squall_proto::{Failure, MAX_RESPONSE_BYTES};
 use squall_types::cluster::checkpoint_files::{HEAD_KEY, transfer_time};
 use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::codes;
@@ -27,14 +27,11 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::core::HealthIssue;
 use copies::Copies;
 
 /// The time allowed for a cell operation on one master. The attempts on all masters together may take twice as long.
 const CELL_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for which the worker reports a master as too old, after that master last refused an operation.
-const REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// Identifies the cells that a slot may access.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,8 +50,6 @@ pub(crate) struct Cells {
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
     secrets: Mutex<BTreeMap<Scope, secrets::Fetched>>,
-    /// The last time that a master turned out to have no store. A successful operation clears it.
-    unsupported_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -67,14 +62,11 @@ enum AccessError {
     Full(String),
     #[error("{0}")]
     Bucket(String),
-    #[error("the masters are too old to store source positions or checkpoints; upgrade all masters")]
-    Unsupported,
 }
 
 impl From<Status> for AccessError {
     fn from(status: Status) -> Self {
         match (status.code(), Failure::from_status(&status)) {
-            (Code::Unimplemented, _) => Self::Unsupported,
             (_, Some(failure)) if failure.code == codes::CHECKPOINT_STORE_FULL => Self::Full(failure.cause),
             (_, Some(failure)) if failure.code == codes::BUCKET_FAILED => Self::Bucket(failure.cause),
             (Code::Unavailable, Some(failure)) => Self::Unavailable(format!("{}: {}", failure.code, failure.cause)),
@@ -88,26 +80,7 @@ impl Cells {
     /// Creates a client that keeps its copies in `folder`.
     pub(crate) fn new(worker: WorkerName, peers: Peers, s3: Arc<dyn S3>, folder: PathBuf) -> Self {
         let copies = Arc::new(Mutex::new(Copies::new(folder)));
-        Self {
-            worker,
-            peers,
-            s3,
-            masters: Mutex::default(),
-            copies,
-            secrets: Mutex::default(),
-            unsupported_at: Mutex::default(),
-        }
-    }
-
-    /// Returns an issue if slots need the store, but the masters are too old to have one. The worker must report this,
-    /// because such masters do not show the slots' own issues.
-    pub(crate) fn issue(&self) -> Option<HealthIssue> {
-        self.unsupported_at.lock().filter(|at| at.elapsed() < REPORTED_FOR).map(|_| HealthIssue {
-            code: codes::LEVEL_OUT_OF_REACH,
-            cause: "a source is waiting, because storing its positions requires feature level 6".to_owned(),
-            next_step: "upgrade all masters".to_owned(),
-            slot: None,
-        })
+        Self { worker, peers, s3, masters: Mutex::default(), copies, secrets: Mutex::default() }
     }
 
     /// Replaces the list of masters.
@@ -140,7 +113,6 @@ impl Cells {
     /// Performs an operation on checkpoint files.
     pub(crate) async fn access_file(&self, scope: Scope, operation: FileOperation) -> Outcome {
         let result = match operation.kind {
-            Some(Kind::Delete(deletion)) => self.delete_files(&scope, &deletion.names).await,
             Some(Kind::Put(file)) => self.put_file(&scope, file).await,
             Some(read @ (Kind::Get(_) | Kind::GetRange(_))) => self.get_file(&scope, read).await,
             kind => self.forward_file(&scope, kind, false).await,
@@ -155,15 +127,6 @@ impl Cells {
             }),
             Err(error) => Outcome::Error(error.to_string()),
         }
-    }
-
-    /// Deletes files in batches, because a program of release 0.4 or earlier sends any number of names at once.
-    async fn delete_files(&self, scope: &Scope, names: &[String]) -> Result<FileResult, AccessError> {
-        let mut result = FileResult::default();
-        for deletion in files::deletions(names) {
-            result = self.forward_file(scope, Some(Kind::Delete(deletion)), false).await?;
-        }
-        Ok(result)
     }
 
     async fn forward_file(
@@ -181,7 +144,6 @@ impl Cells {
             accepts_urls,
         };
 
-        // A listing comes in one response if the program or the leader has no pages.
         let call = |channel, request| async move {
             StoreClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).access_file(request).await
         };
@@ -213,17 +175,11 @@ impl Cells {
                 return Err(AccessError::Unavailable("no master responded".to_owned()));
             };
             match answer.map_err(AccessError::from) {
-                Ok(response) => {
-                    *self.unsupported_at.lock() = None;
-                    return Ok(response.into_inner());
-                }
+                Ok(response) => return Ok(response.into_inner()),
                 Err(error @ (AccessError::Refused(_) | AccessError::Full(_) | AccessError::Bucket(_))) => {
                     return Err(error);
                 }
                 Err(error) => last = error,
-            }
-            if matches!(last, AccessError::Unsupported) {
-                *self.unsupported_at.lock() = Some(Instant::now());
             }
             // Later operations try this master last.
             self.masters.lock().sort_by_key(|address| *address == master);

@@ -148,8 +148,7 @@ impl Core {
         }
     }
 
-    /// Returns the worker's health issues. The cause of a slot's issue begins with `slot NUMBER of TOPOLOGY`, from which
-    /// masters before release 0.5 learn its topology.
+    /// Returns the worker's health issues.
     pub fn health_issues(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,

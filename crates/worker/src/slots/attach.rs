@@ -9,6 +9,7 @@ use hyper_util::rt::TokioIo;
 use squall_proto::internal::slot_client::SlotClient;
 use squall_proto::internal::{DaemonHello, FromSlot, SlotHello, ToSlot, from_slot, to_slot};
 use squall_proto::slot;
+use squall_types::cluster::checkpoint_files::MAX_LARGE_FILE_BYTES;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -18,9 +19,8 @@ use tonic::transport::Endpoint;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of the queue to a slot.
 pub(super) const SEND_QUEUE_CAPACITY: usize = 32;
-/// The size limit of a message from a slot. A program of release 0.4 or earlier deletes all its old checkpoint files with
-/// one message, and the default `limits.checkpoints` allows about 20 MiB of names.
-const MAX_MESSAGE_BYTES: usize = 24 << 20;
+/// The size limit of a message from a slot. The largest has a checkpoint file.
+const MAX_MESSAGE_BYTES: usize = 2 * MAX_LARGE_FILE_BYTES;
 
 /// A stream to a process that has completed the handshake.
 pub(super) struct Attached {

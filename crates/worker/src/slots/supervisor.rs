@@ -30,9 +30,6 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a process found at startup may take to listen, or to exit once it is killed.
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The first protocol level that supports slot certificates.
-const MIN_TLS_LEVEL: u32 = 2;
-
 /// The location of a slot process and the channels that receive its events.
 #[derive(Clone)]
 pub(crate) struct SlotContext {
@@ -159,7 +156,6 @@ pub(crate) fn start(
                 desired_receiver,
                 sent: DesiredState::default(),
                 stderr,
-                incompatibility: None,
                 requests: JoinSet::new(),
                 cpu: cpu::Sampler::default(),
             };
@@ -205,7 +201,6 @@ pub(crate) fn adopt(context: SlotContext) -> (Handle, impl Future<Output = ()>) 
                 desired_receiver,
                 sent,
                 stderr,
-                incompatibility: None,
                 requests: JoinSet::new(),
                 cpu: cpu::Sampler::default(),
             }
@@ -257,14 +252,6 @@ fn has_expected_certificate(context: &SlotContext, hello: &internal::SlotHello, 
         == context.keys.fingerprint(&context.worker, context.number, &identity.program)
 }
 
-/// Returns an error message if the worker requires TLS and the program's protocol level does not support it.
-fn incompatibility(tls: bool, level: u32) -> Option<String> {
-    let code = codes::SLOT_CERTIFICATE;
-    (tls && level < MIN_TLS_LEVEL).then(|| {
-        format!("{code}: this worker requires TLS between slots, but the program's Squall release lacks it; rebuild the program")
-    })
-}
-
 /// Kills a process that cannot be adopted, and waits until it has exited.
 async fn kill_and_wait(context: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)> {
     tracing::warn!(pid, "killing a process in slot {} that did not identify itself", context.number);
@@ -296,8 +283,6 @@ struct Supervisor {
     sent: DesiredState,
     /// The length of the stderr log when supervision began.
     stderr: u64,
-    /// The reason why the program cannot run on this worker, if any.
-    incompatibility: Option<String>,
     /// Cell requests in flight.
     requests: JoinSet<CellResponse>,
     cpu: cpu::Sampler,
@@ -321,10 +306,6 @@ impl Supervisor {
                 SupervisorEvent::DesiredChanged => self.send_changes(),
                 SupervisorEvent::HandleDropped => return,
                 SupervisorEvent::Attached(attached) => {
-                    self.incompatibility = incompatibility(self.context.keys.uses_tls(), attached.hello.level);
-                    if self.incompatibility.is_some() {
-                        self.process.kill();
-                    }
                     self.attached = Some(*attached);
                     self.sent = DesiredState {
                         kills: self.sent.kills,
@@ -405,7 +386,11 @@ impl Supervisor {
         let scope = self.desired_receiver.borrow().scope.clone();
         // Allow twice the slot's own limit, because requests that it has abandoned may still be running.
         let has_capacity = self.requests.len() < 2 * slot::MAX_CELL_REQUESTS;
+        let is_old = self.attached.as_ref().is_some_and(|it| it.hello.level < slot::OLDEST_LEVEL);
         let error = match scope {
+            Some(_) if is_old && file.is_some() => {
+                "the program is older than release 0.5.0; run `squall upgrade`, or build it with this release's SDK"
+            }
             Some(scope) if has_capacity => {
                 let cells = self.context.cells.clone();
                 self.requests.spawn(async move {
@@ -481,27 +466,11 @@ impl Supervisor {
         let stderr = process::last_lines(&self.context.folder, self.stderr);
         let how =
             if self.context.oom_kills() > self.oom_kills { format!("{how}: {}", Exit::OUT_OF_MEMORY) } else { how };
-        let how = self.incompatibility.take().unwrap_or(how);
         let exit = Exit { how, stderr };
         send_event(
             &self.context.events,
             Event::Exited { number: self.context.number, incarnation: self.incarnation, exit },
         )
         .await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_level_1_program_is_rejected_only_with_tls() {
-        assert_eq!(slot::LEVEL, 6);
-        assert_eq!(
-            [incompatibility(false, 1), incompatibility(false, 2), incompatibility(true, 2), incompatibility(true, 3)],
-            [None, None, None, None]
-        );
-        assert!(incompatibility(true, 1).is_some_and(|why| why.starts_with("SQ8012")));
     }
 }

@@ -128,6 +128,7 @@ impl At {
             address: "127.0.0.1:1".to_owned(),
             slots: 1,
             capacity: Some(v1::Resources { cpu_percent: 100, memory_mib: 100 }),
+            slot_level: squall_proto::slot::LEVEL,
             ..Default::default()
         };
         let hello = v1::WorkerMessage { kind: Some(v1::worker_message::Kind::Hello(hello)) };

@@ -118,7 +118,7 @@ def versions(topology, blobs):
 def workers(channel, cluster):
     """A worker that comes, is drained and opened again, leaves, and is forgotten."""
     up = queue.SimpleQueue()
-    hello = worker_link_pb2.Hello(name="w", incarnation=1, address="127.0.0.1:9", slots=2)
+    hello = worker_link_pb2.Hello(name="w", incarnation=1, address="127.0.0.1:9", slots=2, slot_level=6)
     hello.capacity.cpu_percent, hello.capacity.memory_mib = 100, 1024
     up.put(worker_link_pb2.WorkerMessage(hello=hello))
     link = worker_link_pb2_grpc.WorkerLinkStub(channel).Link(iter(up.get, None))

@@ -1,5 +1,5 @@
 //! A rolling upgrade of masters. The old masters are the released build under `cargo xtask upgrade`, and otherwise
-//! this build held at the previous feature level.
+//! this build held at that release's feature level.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,14 +11,10 @@ use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::put_blob_request::Part;
 use squall_proto::v1::{GetBlobRequest, ListBlobsRequest, PutBlobHeader, PutBlobRequest, StatusRequest};
 use squall_tests::cluster::SOON;
-use squall_tests::{Cluster, binary, until};
+use squall_tests::{Cluster, until};
 use squall_types::cluster::BlobId;
-use squall_types::codes;
 
-use crate::processes::support::{is_there, said, submit};
-
-/// The last feature level at which the package index cannot record a lost copy.
-const BEFORE_LOST_COPIES: u64 = 3;
+use crate::processes::support::{is_there, submit};
 
 async fn level(cluster: &Cluster, asked: usize) -> u64 {
     let status = ClusterClient::new(cluster.channel(asked)).status(StatusRequest {}).await.unwrap();
@@ -67,7 +63,8 @@ async fn loses_and_gets_again(cluster: &Cluster, master: usize, id: &str, bytes:
 #[tokio::test(flavor = "multi_thread")]
 async fn new_features_wait_until_the_last_master_is_upgraded() {
     let new = Supported::NEWEST.get();
-    let old = std::env::var("SQUALL_LEVEL_OF_BEFORE").map_or(new - 1, |level| level.parse().unwrap());
+    let old = std::env::var("SQUALL_LEVEL_OF_BEFORE")
+        .map_or(Supported::PREVIOUS_RELEASE.get(), |level| level.parse().unwrap());
     let mut cluster = Cluster::start_at_level(3, old).await;
     let mut client = cluster.client(1, SOON);
     submit(&mut client, "before").await;
@@ -99,20 +96,5 @@ async fn new_features_wait_until_the_last_master_is_upgraded() {
         assert!(is_there(&mut client, topology).await, "{topology} is gone");
     }
 
-    // The index now records lost copies.
     loses_and_gets_again(&cluster, 1, &id, &package).await;
-
-    // A master that cannot read the new entries must refuse to start. The previous level understands all that this
-    // cluster uses, so test with the level before lost copies, which no released binary has.
-    if binary::of_before().is_none() {
-        cluster.terminate(2);
-        assert!(cluster.ended(2, SOON).await.success());
-        cluster.hold(Some(BEFORE_LOST_COPIES));
-        cluster.launch(2);
-        assert!(!cluster.ended(2, SOON).await.success());
-        said(&cluster, 2, &codes::WRITTEN_BY_NEWER.to_string()).await;
-        cluster.hold(None);
-        cluster.run(2).await;
-        cluster.formed().await;
-    }
 }

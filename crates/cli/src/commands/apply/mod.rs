@@ -271,7 +271,6 @@ async fn check_starts(
 ) -> Result<(), CliError> {
     let mut empty = Vec::new();
     for (file, change) in files.iter().zip(changes) {
-        resume::check_planned(file, change)?;
         if change.action() == Action::Create && !file.resumes {
             empty.push((file.name.clone(), file.plan()?));
         }

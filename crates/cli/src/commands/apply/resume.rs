@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use squall_proto::v1;
-use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_runtime::checkpoint::format::SavepointReader;
 
 use super::files::File;
@@ -79,14 +77,4 @@ pub(super) async fn attach_file(session: &mut Session, files: &mut [File], savep
         return Err(refusal(format!("{name} already exists, so it cannot start from a savepoint"), &next));
     }
     file.attach_savepoint(savepoint, manifest)
-}
-
-/// Fails if the masters would create a pipeline without its savepoint, as those of release 0.4 do.
-pub(super) fn check_planned(file: &File, change: &v1::PipelineChange) -> Result<(), CliError> {
-    if file.resumes && change.action() == Action::Create && change.edit() == Edit::Unspecified {
-        let next =
-            "upgrade the masters, or use `squall savepoint NAME --killed` and `squall submit FILE --from SAVEPOINT`";
-        return Err(refusal("the masters' release does not support --resume or --from".to_owned(), next));
-    }
-    Ok(())
 }

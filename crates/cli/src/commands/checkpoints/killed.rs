@@ -9,8 +9,8 @@ use squall_control::edit::Plan;
 use squall_proto::v1;
 use squall_proto::v1::checkpoints_client::CheckpointsClient;
 use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_last_savepoint, write_savepoint};
+use squall_types::duration;
 use squall_types::topology::Checkpoints;
-use squall_types::{codes, duration};
 use tempfile::{NamedTempFile, TempPath};
 
 use super::earlier_plan::plan_in;
@@ -49,13 +49,7 @@ pub(super) async fn find(session: &mut Session, name: &str, id: &str) -> Result<
 
 /// Returns the name and the plan of each killed pipeline whose checkpoint is kept, newest first.
 pub(super) async fn plans(session: &mut Session) -> Result<Vec<(String, Plan)>, CliError> {
-    let kept = match fetch(session, None).await {
-        // Older masters keep nothing.
-        Err(CliError::Refused(it)) if it.grpc == tonic::Code::Unimplemented || it.code == codes::LEVEL_OUT_OF_REACH => {
-            return Ok(Vec::new());
-        }
-        listed => listed?.checkpoints,
-    };
+    let kept = fetch(session, None).await?.checkpoints;
 
     let mut plans = Vec::new();
     for killed in kept.into_iter().rev() {

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use squall_control::Supported;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
@@ -12,7 +11,7 @@ use squall_types::cluster::JAVA_TAG;
 use super::args::JarArgs;
 use super::update;
 use crate::client::package::Package;
-use crate::client::submission::{Submission, require_level};
+use crate::client::submission::Submission;
 use crate::client::{Client, Session, now};
 use crate::commands::{submit, views};
 use crate::error::{CliError, PipelineError};
@@ -58,8 +57,6 @@ async fn submit(job: &Job, jar: &Jar, args: &JarArgs, session: &mut Session) -> 
     views::warn(&job.warnings);
     views::warn(&jar.warnings);
 
-    // Earlier masters would let a rebalance add tasks.
-    require_level(session, Supported::REGISTRY.get(), "Storm jars").await?;
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
     let workers = session.client.call_or_stale(call).await?.workers;
     if !workers.iter().any(|worker| worker.tags.iter().any(|tag| tag == JAVA_TAG)) {

@@ -145,6 +145,7 @@ impl Worker {
             address: format!("{name}:7500"),
             slots: 4,
             capacity: Some(v1::Resources { cpu_percent: 800, memory_mib: 8_192 }),
+            slot_level: squall_proto::slot::LEVEL,
             ..v1::Hello::default()
         };
         let (up, upward) = mpsc::channel(16);

@@ -27,7 +27,7 @@ use super::protocol::{Context, ServerProbe, Witnessed};
 use super::stranded::has_room;
 use super::workers::{Avoidance, Blame, Workers};
 use crate::plan::WorkerStatus;
-use crate::{Audit, Command, Deployed, Lifecycle, Line, State, Supported};
+use crate::{Audit, Command, Deployed, Lifecycle, Line, State};
 
 /// The time for which a topology must be stuck before it moves. A database that pauses for 10 s stays below it.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -187,10 +187,6 @@ impl Healer {
 
     /// Takes the latest diagnoses, and returns the commands to propose in order.
     pub fn observe(&mut self, cx: Context<'_>, workers: &Workers, diagnoses: &Diagnoses) -> Vec<Command> {
-        if cx.state.level() < Supported::HEALING {
-            return Vec::new();
-        }
-
         let is_steady = |name: &TopologyName| cx.state.topology(name).is_some_and(|it| is_steady(cx.state, it));
         self.stalls.retain(|name, stall| is_steady(name) && cx.now < stall.last_seen + GAP);
         // A migration can follow a failover, and must not hide its result.

@@ -10,7 +10,7 @@ use super::decisions::{Assignments, Decisions};
 use super::rules::fits_alone;
 use crate::leader::workers::{Workers, is_lost};
 use crate::plan::Input;
-use crate::{Assignment, Deployed, State, Supported};
+use crate::{Assignment, Deployed, State};
 
 pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assignments) -> Decisions {
     let mut decisions = Decisions::default();
@@ -23,10 +23,9 @@ pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assi
         if let Some(topology) = topology {
             (goal.parent, goal.version) = (topology.parent(), topology.parent().next());
         }
-        let movable =
-            topology.and_then(|topology| Some((topology, topology.assignment()?))).filter(|(topology, current)| {
-                state.level() >= Supported::MOVES && has_same_tasks(topology, current, &goal)
-            });
+        let movable = topology
+            .and_then(|topology| Some((topology, topology.assignment()?)))
+            .filter(|(topology, current)| has_same_tasks(topology, current, &goal));
         let Some((topology, current)) = movable else {
             decisions.now.insert(name, goal);
             continue;
@@ -48,7 +47,7 @@ pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assi
             true => executors().any(|it| live_slot(it).is_none() && goal.places.get(it) != current.places.get(it)),
             // After a rebalance, the old executors run until the new ones take over their tasks, so lost ones must
             // still be restarted.
-            false => state.level() >= Supported::TASKS_STAY && current.places.values().any(&is_lost),
+            false => current.places.values().any(&is_lost),
         };
         let checked = topology.shape().checked();
         let restarted =

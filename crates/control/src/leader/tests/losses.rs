@@ -71,7 +71,7 @@ fn a_loss_that_stays_refused_is_recorded_by_the_next_leader() {
 
 #[test]
 fn a_loss_that_needs_a_higher_feature_level_does_not_block_the_failover_and_is_recorded_later() {
-    let mut cluster = Cluster::with_history(History::at_level(1, FeatureLevel::new(3)), &["w1", "w2"]);
+    let mut cluster = Cluster::with_history(History::at_level(1, FeatureLevel::new(9)), &["w1", "w2"]);
     cluster.history.submits("words", None);
     cluster.run_for(1);
     let lost = cluster.bolt_slot();

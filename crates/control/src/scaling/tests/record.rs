@@ -154,17 +154,3 @@ fn the_record_survives_a_snapshot_and_is_removed_with_its_topology() {
     assert_eq!(world.history.state.scaling(&topology("flow")), &crate::Scaling::default());
     assert_eq!(State::decode(&world.history.state.encode(), Supported::newest()).unwrap(), world.history.state);
 }
-
-#[test]
-fn a_cluster_below_level_8_does_not_autoscale() {
-    let mut world = World::new(Model::default(), |_| {});
-    world.history = History::at_level(1, FeatureLevel::new(7));
-    world.join("w1");
-    world.apply(Command::Submit(Box::new(submission(|_| {}))));
-    world.run(60, 600.0);
-    world.rebalance("work", 2);
-    assert_eq!(world.kinds(), [""; 0]);
-    assert_eq!(world.history.state.scaling(&topology("flow")), &crate::Scaling::default());
-    let pause = Autoscale { name: topology("flow"), ranges: BTreeMap::new(), paused: Some(true) };
-    assert!(matches!(world.history.run(Command::Autoscale(pause)).reply, Err(Refusal::NeedsHigherLevel { .. })));
-}

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use squall_control::Refusal;
 use squall_control::registry::{
     BucketCommand, BucketCredentials, BucketSettings, RegistryCommand, RegistryRefusal, SecretKeyId,
 };
-use squall_control::{Refusal, Supported};
 use squall_daemon::s3::BucketAccess;
 use squall_proto::internal::{self, bucket_access_server};
 use squall_proto::v1::{self, bucket_server::Bucket};
@@ -115,7 +115,7 @@ impl Bucket for BucketService {
 
         settings.url.truncate(settings.url.trim_end_matches('/').len());
         let client = self.client(&settings)?;
-        self.0.barrier_at(Supported::LARGE_FILES).await?;
+        self.0.barrier().await?;
 
         let user = {
             let state = self.0.read();

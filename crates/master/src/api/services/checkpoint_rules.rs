@@ -1,11 +1,12 @@
 //! Refuses new topology versions that would lose the state in checkpoints.
 //!
-//! The leader runs these checks before it proposes a version. They cannot run in `apply`, because masters of an older
-//! release would decide differently.
+//! The leader runs these checks before it proposes a version. They cannot run in `apply`, because a stored log must
+//! replay as it did.
 
 use std::cmp::Ordering;
 
-use squall_control::{Deployed, HeadSummary, State, Supported, Target};
+use squall_control::{Deployed, HeadSummary, State, Target};
+use squall_daemon::releases::{TOO_OLD, is_old_program};
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, HEAD_KEY, NEWEST_FORMAT, STORED_FORM};
@@ -24,15 +25,19 @@ const RESULT_CYCLE: Code = Code::new(7213);
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
 pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: UpgradeOptions) -> Answer<()> {
     let old = state.topology(name).filter(|_| options.update);
-    let description = match (to, old) {
-        (Target::Submitted(submit), _) => &submit.description,
-        (Target::Earlier(version), Some(old)) => &old.earlier_version(*version)?.description,
+    let (description, package) = match (to, old) {
+        (Target::Submitted(submit), _) => (&submit.description, submit.package),
+        (Target::Earlier(version), Some(old)) => {
+            let earlier = old.earlier_version(*version)?;
+            (&earlier.description, earlier.package)
+        }
         (Target::Earlier(_), None) => return Ok(()),
     };
     let old = old.filter(|old| old.has_checkpoints());
     let new = read::checked(read::topology(description)?)?;
-    if new.topology().checkpoints.is_some() {
-        state.require_level(Supported::CHECKPOINTS)?;
+    if package.and_then(|id| state.blobs().get(&id)).is_some_and(|blob| is_old_program(new.topology(), blob.size)) {
+        let cause = format!("that version of {name} is older than release 0.5.0, so it cannot take checkpoints here");
+        return Err(Fault::new(tonic::Code::FailedPrecondition, TOO_OLD, cause, "submit it with this release"));
     }
     if let Some(problem) = new.checkpoint_problem() {
         return Err(Fault::field("description", problem));
@@ -192,10 +197,9 @@ mod tests {
     use squall_control::leader::SlotReports;
     use squall_control::leader::losses;
     use squall_control::{Command, Options, Submit};
-    use squall_types::codes;
 
     use super::*;
-    use crate::testing::{History, slot, topology};
+    use crate::testing::{History, blob, id, slot, topology};
 
     /// Returns an update of `words` with these checkpoint settings and this value type in its table.
     fn version(checkpoints: Value, value: &str) -> Submit {
@@ -287,11 +291,18 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_need_their_feature_level() {
-        let old = History::at_level(1, Supported::CELLS);
-        assert_eq!(refusal(&old, version(Value::Null, "i64"), false), None);
-        assert_eq!(refusal(&old, version(masters(), "i64"), false), Some(codes::LEVEL_OUT_OF_REACH));
-        assert_eq!(refusal(&History::new(1), version(masters(), "i64"), false), None);
+    fn a_binary_from_before_the_previous_release_cannot_take_checkpoints() {
+        let mut history = History::new(1);
+        history.done(Command::StoreBlob { id: blob(1), size: 50 << 20, held_by: [id(1)].into() });
+
+        for (format, expected) in [(5, Some(TOO_OLD)), (6, None)] {
+            let submit = version(masters(), "i64");
+            let mut description: Value = serde_json::from_str(&submit.description).unwrap();
+            description["config"][NEWEST_FORMAT.key()] = format.into();
+
+            let submit = Submit { description: description.to_string().into(), package: Some(blob(1)), ..submit };
+            assert_eq!(refusal(&history, submit, false), expected);
+        }
     }
 
     #[test]

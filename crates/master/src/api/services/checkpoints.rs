@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use squall_control::Supported;
 use squall_control::registry::{Deletion, KilledCheckpoint, RegistryCommand};
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{DeleteFiles, FileRange, PutFile};
@@ -99,7 +98,6 @@ impl Checkpoints for CheckpointsService {
         let wanted = state.killed_checkpoints().iter().filter(|it| name.is_empty() || it.topology.as_str() == name);
 
         let keep_ms = u64::try_from(self.0.keep_killed.as_millis()).unwrap_or(u64::MAX);
-        let keep_ms = if state.level() < Supported::REGISTRY { 0 } else { keep_ms };
         Ok(Response::new(v1::ListKilledResponse { checkpoints: wanted.map(describe).collect(), keep_ms }))
     }
 

@@ -179,7 +179,6 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
             let options = UpgradeOptions::of(header.options.as_ref());
             let has_program = !header.package.is_empty();
             let (mut submit, _) = read::submit(header.clone())?;
-            read::attachments(state, &submit.description)?;
             upgrade::prepare(state, &mut submit, options)?;
             // The package and attachments are not uploaded for a plan, so leave them out.
             let mut description = read::checked(read::topology(&submit.description)?)?.describe();

@@ -1,7 +1,6 @@
 //! Reviews the updates and rollbacks of pipelines. See [`squall_control::edit`].
 
 use serde_json::Value;
-use squall_control::Supported;
 use squall_control::edit::{self, Choices, Obstacle, PLAN, Plan, Review, UnsafeEdit};
 use squall_proto::v1;
 use squall_types::Timestamp;
@@ -88,9 +87,6 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
     };
     let (review, description) = alone(core, reviewing).await?;
 
-    if review.plan().has_stored_names() {
-        core.read().require_level(Supported::STORED_NAMES)?;
-    }
     header.description = description;
     Ok(Reviewed { review: Some(review), unchecked })
 }
@@ -116,9 +112,6 @@ pub(super) async fn review_savepoint(
     };
     let review = alone(core, reviewing).await?;
 
-    if review.plan().has_stored_names() {
-        core.read().require_level(Supported::STORED_NAMES)?;
-    }
     review.write(description);
     Ok(review)
 }

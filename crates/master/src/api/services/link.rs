@@ -9,6 +9,7 @@ use squall_control::detector::ProbeId;
 use squall_control::leader::{Event, SlotReport, Witnessed, platforms};
 use squall_control::plan::WorkerStatus;
 use squall_control::{Capacity, Command, Line, Refusal, Registration};
+use squall_proto::slot;
 use squall_proto::v1::worker_message::Kind;
 use squall_proto::v1::{self, worker_link_server::WorkerLink};
 use squall_types::cluster::{ClusterId, Fingerprint, Platform, Revision, WorkerIncarnation, WorkerName};
@@ -92,6 +93,9 @@ impl LinkHandler {
         let hello = self.hello().await?;
         let worker: WorkerName = read::parsed("hello.name", &hello.name)?;
         may_be(&self.context.caller, &worker)?;
+        if hello.slot_level < slot::OLDEST_LEVEL {
+            return Err(too_old());
+        }
         let registration = registration(&hello)?;
         let (reports, witnessed) = (reports(&hello.reports)?, witnessed(&hello.witnessed)?);
         self.check_cluster(&hello)?;
@@ -103,7 +107,6 @@ impl LinkHandler {
             return Ok(());
         }
         self.register(&worker, &registration).await?;
-        self.leading.old_workers.lock().record(&worker, hello.slot_level);
         let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let welcome = self.welcome(ticket.clone()).await;
         let (incarnation, outbound) = (registration.incarnation, self.outbound.clone());
@@ -315,6 +318,13 @@ fn replaced_by_another() -> Fault {
     let cause = "the leader stepped down, or a newer stream from this worker replaced this one";
     let next_step = "wait for the worker to reconnect";
     Fault::new(tonic::Code::Aborted, codes::LINK_OUT_OF_TURN, cause, next_step)
+}
+
+/// Returns the error for a worker from before the previous release. Such a worker logs only the cause.
+fn too_old() -> Fault {
+    let cause = "this worker's release is older than 0.5.0, which the masters need; upgrade it";
+    let next_step = "install the masters' release on the worker, and restart it";
+    Fault::new(tonic::Code::FailedPrecondition, squall_daemon::releases::TOO_OLD, cause, next_step)
 }
 
 fn wrong_cluster(theirs: &str, ours: ClusterId) -> Fault {

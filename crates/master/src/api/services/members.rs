@@ -54,13 +54,11 @@ async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<RequestStatus> {
     Ok(RequestStatus::ToDo(members))
 }
 
-/// Returns the conditions of a membership change. They include a note with the change's author, if all masters can
-/// decode such notes.
+/// Returns the conditions of a membership change. They include a note with the change's author.
 fn conditions(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> ChangeConditions {
     let ProposalMeta { request, actor, origin, .. } = meta.clone();
     let author = Author { request, at: core.wall_time(), actor, origin };
-    let note = if core.read().level() >= Author::LEVEL { author.encode() } else { Vec::new() };
-    ChangeConditions { seen: Some(members), note }
+    ChangeConditions { seen: Some(members), note: author.encode() }
 }
 
 /// Adds a master with an empty disk as a learner.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::registry::{Admission, Daemons, JoinToken, Node, RegistryCommand, RegistryRefusal};
-use squall_control::{Refusal, SecretHash, Supported};
+use squall_control::{Refusal, SecretHash};
 use squall_daemon::Sha256;
 use squall_daemon::certs::{self, Authority, Identity, JoinSecret, NODE_VALIDITY};
 use squall_proto::v1::{self, nodes_server::Nodes};
@@ -106,7 +106,7 @@ impl Nodes for NodesService {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let context = read::context(&request)?;
         let request = request.into_inner();
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         let now = self.0.wall_time();
         let invalid = || refused(RegistryRefusal::InvalidJoinToken);
@@ -146,7 +146,7 @@ impl Nodes for NodesService {
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
         let v1::RenewRequest { name, worker_key } = request.into_inner();
         let name = read::parsed("name", &name)?;
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         let node = self.0.read().node(&name).filter(|it| it.worker_key == Some(fingerprint(&worker_key))).cloned();
         let node = node.ok_or_else(|| refused(RegistryRefusal::NodeKeyUnusable))?;

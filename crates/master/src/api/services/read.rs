@@ -5,8 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde_json::Value;
-use squall_control::{Options, Rebalance, State, Submit, Supported};
+use squall_control::{Options, Rebalance, Submit};
 use squall_proto::v1;
 use squall_types::ComponentId;
 use squall_types::cluster::{Attachments, BlobId, Revision, Role, TopologyName, TopologyVersion};
@@ -64,6 +63,7 @@ pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
     let options = options.unwrap_or_default();
     few("options.anti_affinity", options.anti_affinity.len())?;
     let topology = topology(&description)?;
+    Attachments::of(&description).map_err(|error| Fault::field("description", error))?;
     let package = if package.is_empty() { None } else { Some(parsed::<BlobId>("package", &package)?) };
     let submit = Submit {
         name: parsed("description.name", &topology.name)?,
@@ -75,40 +75,6 @@ pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
         options: placement(options)?,
     };
     Ok((submit, package_size))
-}
-
-/// Checks that a description's attachments are valid, and that all masters would retain them.
-pub(crate) fn attachments(state: &State, description: &str) -> Answer<()> {
-    if !Attachments::of(description).map_err(|error| Fault::field("description", error))?.is_empty() {
-        state.require_level(Supported::ATTACHMENTS)?;
-    }
-    Ok(())
-}
-
-/// Checks that all masters can parse the durations in a description. Otherwise only some would apply the submission.
-pub(crate) fn durations(state: &State, description: &str) -> Answer<()> {
-    if state.level() < Supported::COMPOUND_DURATIONS {
-        let written: Value = serde_json::from_str(description).unwrap_or_default();
-        if has_compound_duration(&written, &checked(topology(description)?)?.describe()) {
-            state.require_level(Supported::COMPOUND_DURATIONS)?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns `true` if `written` contains a duration such as `1.5s`, `1m30s` or `1d`. `canonical` differs from `written`
-/// only in its durations, and never uses these forms.
-fn has_compound_duration(written: &Value, canonical: &Value) -> bool {
-    match (written, canonical) {
-        (Value::Object(entries), _) => entries.iter().any(|(key, it)| has_compound_duration(it, &canonical[key])),
-        (Value::Array(items), Value::Array(all)) => items.iter().zip(all).any(|(a, b)| has_compound_duration(a, b)),
-        (Value::String(text), Value::String(other)) if text != other => {
-            let text = text.strip_prefix("stop after ").unwrap_or(text);
-            let unit = text.trim_start_matches(|it: char| it.is_ascii_digit());
-            squall_types::duration::parse(text).is_ok() && !["ns", "us", "ms", "s", "m", "h"].contains(&unit)
-        }
-        _ => false,
-    }
 }
 
 pub(crate) fn topology(description: &str) -> Answer<Topology> {

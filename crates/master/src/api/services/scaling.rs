@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use squall_control::scaling::{Advice, DecisionKind, Limit, Policy, Range};
-use squall_control::{Autoscale, Decided, Deployed, State, Submit, Supported};
+use squall_control::{Autoscale, Decided, Deployed, State, Submit};
 use squall_proto::v1;
 use squall_types::cluster::TopologyName;
 use squall_types::topology::Topology;
@@ -20,7 +20,7 @@ fn invalid(cause: impl ToString) -> Fault {
 
 /// Checks a submission's autoscaling ranges. Gives each component a parallelism within its range, and enough tasks for
 /// its maximum. Returns a warning for each chain that scaling will split.
-pub(super) fn reserve(state: &State, submit: &mut Submit) -> Answer<Vec<String>> {
+pub(super) fn reserve(submit: &mut Submit) -> Answer<Vec<String>> {
     let mut topology = read::topology(&submit.description)?;
     for component in &mut topology.components {
         if let Some(range) = submit.config.get(&format!("{}.{}", component.id, Policy::RANGE)) {
@@ -31,7 +31,6 @@ pub(super) fn reserve(state: &State, submit: &mut Submit) -> Answer<Vec<String>>
     if ranges.is_empty() {
         return Ok(Vec::new());
     }
-    state.require_level(Supported::AUTOSCALING)?;
     let sizes = topology.components.iter().filter_map(|it| {
         let range = ranges.get(&it.id)?;
         Some((it.id.clone(), range.fit(it.parallelism, u32::MAX), it.tasks.max(range.max())))
@@ -72,7 +71,6 @@ pub(super) fn change(request: v1::AutoscaleRequest) -> Answer<Autoscale> {
 /// Returns a version with enough tasks for each component's new maximum, or `None` if the current version has enough.
 /// Ignores unknown components, which the replicated state refuses later.
 pub(super) fn with_more_tasks(state: &State, change: &Autoscale) -> Answer<Option<Submit>> {
-    state.require_level(Supported::AUTOSCALING)?;
     if let Some(topology) = state.topology(&change.name).filter(|_| change.ranges.values().any(Option::is_some)) {
         super::storm_jar::refuse(topology, "scale automatically", "use `squall rebalance NAME -e COMPONENT=N`")?;
     }
@@ -164,7 +162,6 @@ fn decision(Decided { at, decision, .. }: &Decided) -> v1::ScalingDecision {
 #[cfg(test)]
 mod tests {
     use squall_control::Command;
-    use squall_types::cluster::FeatureLevel;
 
     use super::*;
     use crate::testing::{History, topology};
@@ -182,7 +179,7 @@ mod tests {
         let description = deployed(history).current().description.to_string();
         let mut submit = super::super::rebalance::version(deployed(history), description, None)?;
         submit.config.insert("count.squall.autoscale".to_owned(), range.to_owned());
-        reserve(&history.state, &mut submit).map(|_| submit)
+        reserve(&mut submit).map(|_| submit)
     }
 
     #[test]
@@ -198,13 +195,6 @@ mod tests {
         assert_eq!(size(&history), (2, 8));
         let shown = notable(&history.state, &View::default(), false);
         assert_eq!(shown[0].ranges, [v1::ScalingRange { component: "count".to_owned(), min: 2, max: 8 }]);
-    }
-
-    #[test]
-    fn a_range_needs_feature_level_8() {
-        let mut history = History::at_level(1, FeatureLevel::new(7));
-        history.submits("words", None);
-        assert_eq!(update(&history, "1..2").unwrap_err().code(), codes::LEVEL_OUT_OF_REACH);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use squall_control::registry::{
     NewSecret, RegistryCommand, RegistryEvent, RegistryRefusal, SecretKeyId, StoredSecret, UseStage,
 };
-use squall_control::{Deployed, EventKind, Outcome, Refusal, State, Supported};
+use squall_control::{Deployed, EventKind, Outcome, Refusal, State};
 use squall_proto::internal::{self, secret_delivery_server::SecretDelivery};
 use squall_proto::v1::{self, secrets_server::Secrets};
 use squall_types::Code;
@@ -125,14 +125,14 @@ impl Secrets for SecretsService {
         let name: SecretName = read::parsed("name", &request.name)?;
         check_value(&request)?;
 
-        self.0.barrier_at(Supported::REGISTRY).await?;
-        let (old, rollout, has_trials) = {
+        self.0.barrier().await?;
+        let (old, rollout) = {
             let state = self.0.read();
             let rollout = state.rollouts().get(&name).cloned().unwrap_or_default();
-            (state.secrets().get(&name).cloned(), rollout, state.level() >= Supported::SECRET_TRIALS)
+            (state.secrets().get(&name).cloned(), rollout)
         };
         let topologies = topologies_of(&request, &name, old.as_ref())?;
-        let granted = old.as_ref().map_or_else(|| topologies.clone(), |old| &topologies - &old.topologies);
+        let mut changed = old.as_ref().map_or_else(|| topologies.clone(), |old| &topologies - &old.topologies);
 
         // The state compares encrypted values, so a value that it has keeps its bytes.
         let (key, notice) = secret_key::establish(&self.0).await?;
@@ -142,27 +142,19 @@ impl Secrets for SecretsService {
         let sealed =
             same.cloned().unwrap_or_else(|| key.seal(name.as_str(), &request.value, self.0.env.random.bytes()));
 
-        let is_same_value = old.is_some_and(|old| old.sealed == sealed);
-        let mut changed = if is_same_value || has_trials { granted } else { topologies.clone() };
-
         // A restart in the middle of an update would undo it. The leader's own restarts wait for its end.
         let mut finishes = Vec::new();
         for topology in &changed {
             finishes.extend(upgrade::await_trial(&self.0, topology).await?.map(|finish| (topology, finish)));
         }
 
-        let command = if has_trials {
-            let erases_previous = request.erase_old;
-            RegistryCommand::RollOutSecret(NewSecret {
-                name: name.clone(),
-                key: SecretKeyId(key.id()),
-                sealed,
-                topologies,
-                erases_previous,
-            })
-        } else {
-            RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies }
-        };
+        let command = RegistryCommand::RollOutSecret(NewSecret {
+            name: name.clone(),
+            key: SecretKeyId(key.id()),
+            sealed,
+            topologies,
+            erases_previous: request.erase_old,
+        });
         if !finishes.is_empty() {
             // Ending a standby period cannot be undone, so it is done only for a restart that will happen.
             let restarting = restarted(&dry_run::outcome(&self.0, command.clone().into())?);
@@ -183,7 +175,7 @@ impl Secrets for SecretsService {
     }
 
     async fn list(&self, _: Request<v1::ListSecretsRequest>) -> Result<Response<v1::ListSecretsResponse>, Status> {
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         let state = self.0.read();
         let secrets = state.secrets().iter().map(|(name, secret)| {

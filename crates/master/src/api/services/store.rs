@@ -103,15 +103,11 @@ impl StoreService {
 
     /// Adds what a topology may do in its next checkpoints to the result of a request that arrived at `now`.
     fn with_permissions(&self, topology: &TopologyName, now: Instant, result: FileResult) -> FileResult {
-        let large_files = self.0.leading().is_ok_and(|leading| {
-            checkpoint_files::allows_large_files(&self.0.read(), topology, &leading.old_workers.lock(), now)
-        });
-
         let load = self.0.store_load.lock();
         FileResult {
             early_interval_ms: load.early_interval_ms(now, topology),
             least_interval_ms: load.pacing(now).least_interval().as_millis() as u32,
-            large_files,
+            large_files: true,
             ..result
         }
     }

@@ -128,19 +128,3 @@ proptest! {
         }
     }
 }
-
-#[test]
-fn compound_durations_need_their_feature_level() {
-    use crate::testing::{History, topology};
-
-    let (old, mut new) = (History::at_level(1, squall_control::Supported::CELLS), History::new(1));
-    new.submits("words", None);
-    let current = new.state.topology(&topology("words")).unwrap().current();
-    let mut description: serde_json::Value = serde_json::from_str(&current.description).unwrap();
-    description["config"] = serde_json::json!({ "linger": "1.5s" });
-    for (timeout, is_simple) in [("30s", true), ("2m", true), ("1.5s", false), ("1m30s", false), ("30 s", false)] {
-        description["message_timeout"] = timeout.into();
-        assert_eq!(read::durations(&old.state, &description.to_string()).is_ok(), is_simple, "{timeout}");
-        assert!(read::durations(&new.state, &description.to_string()).is_ok(), "{timeout}");
-    }
-}

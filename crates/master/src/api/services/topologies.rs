@@ -264,7 +264,6 @@ impl Topologies for TopologiesService {
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
         let reviewed = edits::review(&self.0, &mut header).await?;
         let (mut submit, size) = read::submit(header)?;
-        read::attachments(&self.0.read(), &submit.description)?;
         let warnings = upgrade::prepare(&self.0.read(), &mut submit, options)?;
         if let Some(id) = submit.package {
             let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
@@ -429,7 +428,7 @@ impl Topologies for TopologiesService {
     async fn restart(&self, request: Request<v1::RestartRequest>) -> Result<Response<v1::SubmitResponse>, Status> {
         let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
         let name = read::parsed("name", &request.get_ref().name)?;
-        self.0.barrier_at(squall_control::Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         // The loss of its processes would roll back a version whose predecessor is on standby.
         if let Some(finish) = upgrade::await_trial(&self.0, &name).await? {

@@ -7,9 +7,7 @@ use std::time::Duration;
 use squall_control::leader::Verdict;
 use squall_control::leader::planning::place_standby;
 use squall_control::leader::platforms::{host_of, runs};
-use squall_control::{
-    Command, Line, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade, UpgradeStep,
-};
+use squall_control::{Command, Line, Outcome, Stage, StandbyVersion, State, Submit, Target, Upgrade, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{Platform, Revision, TopologyName, TopologyVersion};
 use squall_types::codes;
@@ -65,16 +63,15 @@ impl UpgradeOptions {
     }
 }
 
-/// Checks a submission's durations, platform and tags, reserves tasks for autoscaling, and carries rebalances over to it.
+/// Checks a submission's platform and tags, reserves tasks for autoscaling, and carries rebalances over to it.
 /// Returns warnings for the caller.
 pub(crate) fn prepare(state: &State, submit: &mut Submit, options: UpgradeOptions) -> Answer<Vec<String>> {
-    super::read::durations(state, &submit.description)?;
     check_platform(state, submit)?;
     if submit.update && state.topology(&submit.name).is_some() {
         check_tags(state, &submit.description)?;
     }
 
-    let mut warnings = super::scaling::reserve(state, submit)?;
+    let mut warnings = super::scaling::reserve(submit)?;
     if let Some(running) = state.topology(&submit.name).filter(|_| options.update && !options.reset_parallelism) {
         warnings.extend(super::overrides::carry_over(running, submit)?);
     }
@@ -87,7 +84,7 @@ pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: boo
     // A Java bolt on standby would keep its ports, and write stale results on its ticks.
     let in_place = options.in_place || state.topology(name).is_some_and(super::storm_jar::runs);
 
-    options.update && !in_place && has_package && runs && state.level() >= Supported::UPGRADES
+    options.update && !in_place && has_package && runs
 }
 
 /// Returns `true` if the target version of a rollback has a program.

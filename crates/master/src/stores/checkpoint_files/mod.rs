@@ -5,7 +5,6 @@
 //! deletes those of lineages that no topology uses any more. Within a lineage, slots decide what to delete.
 
 mod disk;
-mod formats;
 mod index;
 mod journal;
 mod load;
@@ -16,7 +15,6 @@ mod retention;
 mod service;
 
 pub(crate) use disk::{Disk, DiskLimits, validate};
-pub(crate) use formats::{OldWorkers, allows_large_files};
 pub(crate) use journal::MAX_CONTENT_BYTES as MAX_SMALL_FILE_BYTES;
 pub(crate) use load::Load;
 pub(crate) use maintenance::maintain;

@@ -9,7 +9,7 @@ mod sharing;
 use std::sync::Arc;
 
 use squall_control::edit::{PLAN, may_overwrite};
-use squall_control::{Command, Deployed, Origin, Refusal, State, Subject, Supported};
+use squall_control::{Command, Deployed, Origin, Refusal, State, Subject};
 use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_proto::v1::{self, pipelines_server::Pipelines};
 use squall_types::Code;
@@ -38,7 +38,7 @@ pub(crate) struct PipelinesService(pub Arc<Core>);
 impl PipelinesService {
     /// Compiles a request, and refuses a change that the cluster cannot take.
     async fn draft(&self, request: &v1::PipelineRequest, caller: Option<&UserName>) -> Answer<Draft> {
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
         let mut draft = Box::pin(Draft::of(&self.0, request)).await?;
         let view = self.0.leading()?.view().await?;
 
@@ -166,7 +166,7 @@ impl Pipelines for PipelinesService {
         &self,
         request: Request<v1::PipelineRequest>,
     ) -> Result<Response<v1::CheckPipelineResponse>, Status> {
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
         let mut input = Input::read(&self.0, request.get_ref()).await?;
         let workspace = input.stage(&self.0).await?;
 
@@ -211,7 +211,7 @@ impl Pipelines for PipelinesService {
     async fn get(&self, request: Request<v1::GetPipelineRequest>) -> Result<Response<v1::Pipeline>, Status> {
         let request = request.into_inner();
         let name = read::parsed("name", &request.name)?;
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         let state = self.0.read();
         let version = input::version(&state, &request)?;
@@ -241,13 +241,13 @@ impl Pipelines for PipelinesService {
     ) -> Result<Response<v1::Applied>, Status> {
         let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
         let package = read::parsed("package", &request.get_ref().package)?;
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         Ok(Response::new(convert::applied(&runtimes::register(&self.0, meta, package).await?)))
     }
 
     async fn runtimes(&self, _: Request<v1::RuntimesRequest>) -> Result<Response<v1::RuntimesResponse>, Status> {
-        self.0.barrier_at(Supported::REGISTRY).await?;
+        self.0.barrier().await?;
 
         let state = self.0.read();
         let runtimes = state.runtimes().iter().map(|it| v1::Runtime {
