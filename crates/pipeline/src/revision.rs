@@ -75,8 +75,17 @@ impl Pipeline {
         Self { omits_results: true, ..self }
     }
 
-    /// Returns `true` if [`continuing`](Self::continuing) or
-    /// [`without_implied_results`](Self::without_implied_results) can have an effect.
+    /// Returns the pipeline as it [continues](Self::continuing) from state of the given revision, which may
+    /// [lack](Self::without_implied_results) the results of materialized views.
+    ///
+    /// # Errors
+    /// Fails like [`continuing`](Self::continuing).
+    pub fn following(self, revision: u32, has_implied_results: bool, reset: &[String]) -> Result<Self, InvalidFile> {
+        let pipeline = self.continuing(revision, reset)?;
+        Ok(if has_implied_results { pipeline } else { pipeline.without_implied_results(reset) })
+    }
+
+    /// Returns `true` if [`following`](Self::following) can have an effect.
     pub fn follows_state(&self) -> bool {
         let depends_on_revision = self.latest_like(Revision::First) != Revision::LATEST;
         self.implies_results() || depends_on_revision && self.components.iter().any(Component::is_stateful)

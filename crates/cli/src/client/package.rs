@@ -1,15 +1,18 @@
 //! Prepares a topology binary for upload: gets its description, hashes it and streams its bytes.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
 use squall_daemon::Sha256;
-use squall_types::cluster::{BlobId, Platform};
+use squall_types::cluster::checkpoint_files::savepoint_attachment;
+use squall_types::cluster::{Attachments, BlobId, Platform};
+use tempfile::{NamedTempFile, TempPath};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -31,6 +34,8 @@ pub struct Package {
     pub size: u64,
     /// The platform that the file is built for, if it is a program.
     pub platform: Option<Platform>,
+    /// Deletes a generated file once the package is no longer needed.
+    _temporary: Option<Arc<TempPath>>,
 }
 
 impl Package {
@@ -39,8 +44,34 @@ impl Package {
         Self::of_piece(path, 0..u64::MAX)
     }
 
+    /// Writes the contents to a temporary file, which only its owner can read.
+    pub fn of_contents(contents: &[u8]) -> Result<Self, CliError> {
+        let failed = |source| CliError::System { what: "write a temporary file", source };
+        let mut file = NamedTempFile::new().map_err(failed)?;
+        file.write_all(contents).map_err(failed)?;
+
+        let package = Self::of(file.path())?;
+        Ok(Self { _temporary: Some(Arc::new(file.into_temp_path())), ..package })
+    }
+
+    /// Splits a savepoint into named attachments of `piece_bytes`. They are larger if a topology that has `others`
+    /// attachments would otherwise have too many.
+    pub fn of_savepoint(path: &Path, piece_bytes: u64, others: usize) -> Result<Vec<(String, Self)>, CliError> {
+        let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
+        let bytes = path.metadata().map_err(unreadable)?.len();
+        let free = Attachments::MAX_COUNT.saturating_sub(others).max(1);
+        let piece_bytes = piece_bytes.max(bytes.div_ceil(free as u64));
+
+        let mut pieces = Vec::new();
+        for number in 0..bytes.div_ceil(piece_bytes).max(1) {
+            let piece = Self::of_piece(path, number * piece_bytes..(number + 1) * piece_bytes)?;
+            pieces.push((savepoint_attachment(number as usize), piece));
+        }
+        Ok(pieces)
+    }
+
     /// Reads a range of the file to compute its hash. The range may extend past the file's end.
-    pub fn of_piece(path: &Path, range: Range<u64>) -> Result<Self, CliError> {
+    fn of_piece(path: &Path, range: Range<u64>) -> Result<Self, CliError> {
         let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
         let mut file = open(path, &range).map_err(unreadable)?;
         let (mut hash, mut size, mut chunk) = (Sha256::default(), 0, vec![0; CHUNK]);
@@ -56,7 +87,9 @@ impl Package {
             hash.update(&chunk[..read]);
             size += read as u64;
         }
-        Ok(Self { path: path.to_owned(), start: range.start, id: BlobId::from_bytes(hash.finish()), size, platform })
+
+        let id = BlobId::from_bytes(hash.finish());
+        Ok(Self { path: path.to_owned(), start: range.start, id, size, platform, _temporary: None })
     }
 
     /// Streams `first`, then the bytes from `offset` in chunks that `message` wraps. A read error ends the stream

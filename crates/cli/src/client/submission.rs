@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use squall_proto::v1;
 use squall_types::cluster::Attachments;
-use squall_types::cluster::checkpoint_files::savepoint_attachment;
 
 use super::package::Package;
 use super::session::Session;
@@ -63,18 +62,21 @@ impl Submission {
         self.add(name, path, Package::of(path)?)
     }
 
-    /// Adds a savepoint, in pieces of `piece_bytes`. They are larger if there would otherwise be too many attachments.
+    /// Adds a file with these contents.
+    ///
+    /// # Errors
+    /// Fails if no temporary file can be written, the name is invalid or taken, or there are too many files.
+    pub fn attach_contents(&mut self, name: &str, contents: &[u8]) -> Result<(), CliError> {
+        self.add(name, Path::new(name), Package::of_contents(contents)?)
+    }
+
+    /// Adds a savepoint, in [pieces](Package::of_savepoint).
     ///
     /// # Errors
     /// Fails if the file cannot be read, or no further attachment is allowed.
     pub fn attach_savepoint(&mut self, path: &Path, piece_bytes: u64) -> Result<(), CliError> {
-        let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
-        let bytes = path.metadata().map_err(unreadable)?.len();
-        let free = Attachments::MAX_COUNT.saturating_sub(self.attachments.iter().count()).max(1);
-        let piece_bytes = piece_bytes.max(bytes.div_ceil(free as u64));
-        for number in 0..bytes.div_ceil(piece_bytes).max(1) {
-            let piece = Package::of_piece(path, number * piece_bytes..(number + 1) * piece_bytes)?;
-            self.add(&savepoint_attachment(number as usize), path, piece)?;
+        for (name, piece) in Package::of_savepoint(path, piece_bytes, self.attachments.iter().count())? {
+            self.add(&name, path, piece)?;
         }
         Ok(())
     }

@@ -7,9 +7,8 @@ use squall_control::edit::{Plan, SAVEPOINT_PLAN_FILE};
 use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
 use squall_runtime::checkpoint::format::Manifest;
-use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::strip_bom;
-use tempfile::{NamedTempFile, TempPath};
+use tempfile::TempPath;
 
 use super::lookup::{self, Found};
 use super::refusal;
@@ -37,16 +36,8 @@ pub(super) struct File {
     /// Whether the request has a savepoint.
     pub resumes: bool,
     large: Vec<(String, Package)>,
-    /// Holds the generated files among `large`, such as the archives of folders.
-    generated: Vec<TempPath>,
-}
-
-fn write_temporary(contents: &[u8]) -> Result<TempPath, CliError> {
-    let write = || {
-        let path = NamedTempFile::new()?.into_temp_path();
-        std::fs::write(&path, contents).map(|()| path)
-    };
-    write().map_err(|source| CliError::System { what: "write a temporary file", source })
+    /// The copy of a killed pipeline's checkpoint, of which `large` has the pieces.
+    savepoint: Option<TempPath>,
 }
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {
@@ -128,23 +119,15 @@ impl File {
         request.text = pipeline.text_to_submit(&request.text);
 
         let mut large = Vec::new();
-        let mut generated = Vec::new();
         let mut room = MAX_INLINE_BYTES;
         for (name, attachment) in files {
-            let attachment = match attachment {
-                Attachment::Generated(contents) if contents.len() as u64 > room => {
-                    let file = write_temporary(&contents)?;
-                    let path = file.to_path_buf();
-                    generated.push(file);
-                    Attachment::File(path)
-                }
-                other => other,
-            };
             let contents = match attachment {
+                Attachment::Generated(contents) if contents.len() as u64 > room => {
+                    large.push((name, Package::of_contents(&contents)?));
+                    continue;
+                }
                 Attachment::File(path) if path.metadata().map_err(unreadable(&path))?.len() > room => {
-                    let package = Package::of(&path)?;
-                    request.blobs.insert(name.clone(), package.id.to_string());
-                    large.push((name, package));
+                    large.push((name, Package::of(&path)?));
                     continue;
                 }
                 Attachment::File(path) if !path.is_file() => {
@@ -157,8 +140,10 @@ impl File {
             request.files.insert(name, contents.into());
         }
 
+        request.blobs.extend(large.iter().map(|(name, package)| (name.clone(), package.id.to_string())));
+
         let name = pipeline.name().to_owned();
-        Ok(Self { path: path.to_owned(), name, request, pipeline, folder, resumes: false, large, generated })
+        Ok(Self { path: path.to_owned(), name, request, pipeline, folder, resumes: false, large, savepoint: None })
     }
 
     /// Returns the plan against which edits are reviewed.
@@ -178,11 +163,8 @@ impl File {
             });
         }
 
-        let bytes = path.metadata().map_err(unreadable(path))?.len();
-
-        for number in 0..bytes.div_ceil(PIECE_BYTES) {
-            let name = savepoint_attachment(number as usize);
-            let piece = Package::of_piece(path, number * PIECE_BYTES..(number + 1) * PIECE_BYTES)?;
+        let others = self.request.files.len() + self.request.blobs.len();
+        for (name, piece) in Package::of_savepoint(path, PIECE_BYTES, others)? {
             self.request.blobs.insert(name.clone(), piece.id.to_string());
             self.large.push((name, piece));
         }
@@ -195,7 +177,7 @@ impl File {
 
     /// Keeps a temporary file until the pipeline has been applied.
     pub(super) fn hold(&mut self, file: TempPath) {
-        self.generated.push(file);
+        self.savepoint = Some(file);
     }
 
     /// Stores the files that are too large for the request. The masters delete those that no pipeline comes to use.

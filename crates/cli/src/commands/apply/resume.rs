@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
-use squall_runtime::checkpoint::format::SavepointReader;
-
 use super::files::File;
 use super::refusal;
 use crate::client::Session;
-use crate::commands::checkpoints::last_savepoint;
+use crate::commands::checkpoints::{last_savepoint, verify_savepoint};
 use crate::commands::views;
 use crate::error::CliError;
 use crate::output::utc;
@@ -64,12 +62,7 @@ pub(super) async fn attach_file(session: &mut Session, files: &mut [File], savep
         let cause = format!("--from applies to one pipeline, but {} files were found", files.len());
         return Err(refusal(cause, "name only that pipeline's file"));
     };
-    // The file is read again when it is uploaded.
-    if savepoint.metadata().is_ok_and(|found| !found.is_file()) {
-        let cause = format!("savepoint {} is not a regular file", savepoint.display());
-        return Err(refusal(cause, "name the file that `squall savepoint` has written"));
-    }
-    let manifest = SavepointReader::open(savepoint)?.verify()?;
+    let manifest = verify_savepoint(savepoint)?;
 
     let name = &file.name;
     if session.topologies().await?.iter().any(|topology| topology.name == *name) {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use squall::store::StoreError;
 use squall_control::edit::{PLAN, Plan, Review};
-use squall_runtime::checkpoint::format::SavepointReader;
+use squall_runtime::checkpoint::format::{Manifest, SavepointReader};
 use squall_types::codes;
 use squall_types::topology::{Checked, CheckpointStore, Topology};
 
@@ -47,11 +47,7 @@ impl FromArgs {
         if topology.topology().checkpoints.is_none() {
             return Err(PipelineError::WrongOption("--from needs a topology that uses checkpoints").into());
         }
-        // Refuse a pipe, because the file is read again when the topology starts.
-        if path.metadata().is_ok_and(|found| !found.is_file()) {
-            return Err(super::source::no_checkpoint(format!("savepoint {} is not a regular file", path.display())));
-        }
-        let manifest = SavepointReader::open(path)?.verify()?;
+        let manifest = verify_savepoint(path)?;
         let mut dropped = manifest.check(topology)?;
         dropped.retain(|name| !review.is_some_and(|it| it.resets(name)));
         if !dropped.is_empty() && !self.drop_unmatched {
@@ -93,6 +89,15 @@ impl FromArgs {
         }
         self.path().map_or(Ok(()), |path| submission.attach_savepoint(path, PIECE_BYTES))
     }
+}
+
+/// Checks that a savepoint's file is intact, and returns its manifest.
+pub fn verify_savepoint(path: &Path) -> Result<Manifest, CliError> {
+    // Refuse a pipe, because the file is read again when it is uploaded or restored.
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(super::source::no_checkpoint(format!("savepoint {} is not a regular file", path.display())));
+    }
+    Ok(SavepointReader::open(path)?.verify()?)
 }
 
 /// Refuses S3 secrets that would be stored in the description, where the read role can see them.

@@ -14,7 +14,7 @@ mod state;
 pub use earlier_plan::{Earlier, latest_manifest, plan_in, review};
 pub use edit::EditArgs;
 pub use empty_start::EmptyStartArgs;
-pub use from::{FromArgs, PIECE_BYTES};
+pub use from::{FromArgs, PIECE_BYTES, verify_savepoint};
 pub use killed::{advice as advice_on_kill, last_savepoint};
 pub use list::{ListArgs, run as list};
 pub use masters::MastersStore;

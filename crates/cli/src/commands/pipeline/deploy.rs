@@ -1,7 +1,6 @@
 //! Turns a pipeline into a submission.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::Path;
 
 use squall_control::Origin;
@@ -11,7 +10,6 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::codes;
-use tempfile::NamedTempFile;
 
 use super::{DialectArg, load};
 use crate::client::Session;
@@ -27,13 +25,11 @@ pub struct Prepared {
     pub from_file: v1::SubmitHeader,
     /// The guarantee of each sink of a pipeline.
     pub guarantees: BTreeMap<String, Guarantee>,
-    /// The files that hold secret or generated attachments. Only their owner can read them, and they are deleted on drop.
-    _secrets: Vec<NamedTempFile>,
 }
 
 impl From<Submission> for Prepared {
     fn from(submission: Submission) -> Self {
-        Self { submission, from_file: v1::SubmitHeader::default(), guarantees: BTreeMap::new(), _secrets: Vec::new() }
+        Self { submission, from_file: v1::SubmitHeader::default(), guarantees: BTreeMap::new() }
     }
 }
 
@@ -89,10 +85,7 @@ pub async fn prepare(
     if pipeline.follows_state()
         && let Some(plan) = plan_of(state, pipeline.name(), session).await?
     {
-        pipeline = pipeline.continuing(plan.sql_revision, reset)?;
-        if !plan.implies_results {
-            pipeline = pipeline.without_implied_results(reset);
-        }
+        pipeline = pipeline.following(plan.sql_revision, plan.implies_results, reset)?;
     }
 
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
@@ -114,19 +107,15 @@ pub async fn prepare(
         None => Package::of(&std::env::current_exe().map_err(system("find this binary"))?)?,
     };
     let mut submission = Submission::new(deployment.description.to_string(), Some(package));
-    let mut secrets = Vec::new();
     for (name, attachment) in &deployment.attachments {
         match attachment {
             Attachment::File(path) => submission.attach(name, path)?,
             Attachment::Secret(contents) | Attachment::Generated(contents) => {
-                let written = NamedTempFile::new().and_then(|mut file| file.write_all(contents).map(|()| file));
-                let file = written.map_err(system("write a temporary file"))?;
-                submission.attach(name, file.path())?;
-                secrets.push(file);
+                submission.attach_contents(name, contents)?
             }
         }
     }
     let guarantees =
         pipeline.outline().components.into_iter().filter_map(|it| Some((it.name, it.guarantee?))).collect();
-    Ok(Prepared { submission, from_file: compile::header(&deployment), guarantees, _secrets: secrets })
+    Ok(Prepared { submission, from_file: compile::header(&deployment), guarantees })
 }

@@ -34,8 +34,7 @@ pub(super) fn keep_revision(
     };
 
     let plan = plan.unwrap_or_default();
-    let pipeline = pipeline.continuing(plan.sql_revision, &args.reset)?;
-    Ok(if plan.implies_results { pipeline } else { pipeline.without_implied_results(&args.reset) })
+    Ok(pipeline.following(plan.sql_revision, plan.implies_results, &args.reset)?)
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
