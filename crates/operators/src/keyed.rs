@@ -8,7 +8,7 @@ use squall::{
     StoredTimers, TimeDomain, Timer, Timestamp, Value, ValueState,
 };
 
-use crate::legacy;
+use crate::memory_tables;
 
 /// The result of an operation on stored state.
 pub(crate) type Stored<T = ()> = Result<T, StoredError>;
@@ -37,8 +37,8 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
     /// Declares the table and the timers, and their predecessors with values `Old`.
     pub fn declare<Old: Serialize + DeserializeOwned + Send + 'static>(streams: &mut Declarer, domain: TimeDomain) {
         streams.value_state::<V>("values").stored_timers("due", domain);
-        legacy::declare::<Old>(streams, legacy::STATE);
-        legacy::declare_timers(streams, legacy::TIMERS, domain);
+        memory_tables::declare::<Old>(streams, memory_tables::STATE);
+        memory_tables::declare_timers(streams, memory_tables::TIMERS, domain);
     }
 
     pub fn open(context: &mut BoltContext<'_>) -> Result<Self> {
@@ -64,8 +64,8 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
 
     /// Converts a key group whose old values have the type `V`. Returns the sum of `count` over them.
     pub fn convert(&self, old: &mut StateStore, out: &mut impl Scope, count: impl Fn(&V) -> usize) -> Stored<usize> {
-        legacy::move_timers(old, out, legacy::TIMERS, self.timers())?;
-        legacy::move_values(old, out, (legacy::STATE, self.values()), count)
+        memory_tables::move_timers(old, out, memory_tables::TIMERS, self.timers())?;
+        memory_tables::move_values(old, out, (memory_tables::STATE, self.values()), count)
     }
 }
 

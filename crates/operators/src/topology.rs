@@ -11,7 +11,7 @@ use squall_sql::physical::{
 use squall_types::topology::settings::{EARLIER_STATE, SAME_KEY, STATE_LAYOUT};
 use squall_types::topology::{Component, Execution, Fields, Kind};
 
-use crate::aggregate::{AggregateBolt, Partial, PartialBolt, describe_result};
+use crate::aggregate::{ConvertingAggregate, Partial, PartialBolt, describe_result};
 use crate::builtin::add;
 use crate::call::CallBolt;
 use crate::changes::{self, CHANGES, Constants, CurrentBolt, MapChanges, OverBolt, PairBolt, TemporalBolt};
@@ -222,7 +222,7 @@ impl Instance<'_> {
                 let upserts = upserts.map(|(reader, _)| self.names[reader].as_str().into());
                 add::<PartialBolt>(builder, id, planned(setup, Partial { aggregation, upserts }))
             }
-            Operator::Aggregate(it) => add::<AggregateBolt>(builder, id, planned(setup, it)),
+            Operator::Aggregate(it) => add::<ConvertingAggregate>(builder, id, planned(setup, it)),
             Operator::Pair(it) if it.only_appends(node) => add::<AppendJoinBolt>(builder, id, planned(setup, it)),
             Operator::Pair(it) => add::<PairBolt>(builder, id, planned(setup, it)),
             Operator::Current(it) => add::<CurrentBolt>(builder, id, planned(setup, it.0)),

@@ -6,8 +6,8 @@ use squall::Value;
 use squall_sql::physical::{Aggregate, Operator, PhysicalNode};
 use squall_types::topology::{Form, StateLayout};
 
+use super::conversion;
 use super::group::{Call, Group, Stored};
-use super::legacy;
 use crate::decoder::read;
 use crate::total::Total;
 
@@ -48,7 +48,7 @@ pub(crate) fn group_json(form: &Form, bytes: &[u8], key: &[Value], layout: Optio
     let (fields, calls) = if let Some(group) = read::<Group>(form, bytes) {
         (serde_json::to_value(&group), group.calls)
     } else {
-        let group = read::<legacy::Group>(form, bytes)?;
+        let group = read::<conversion::Group>(form, bytes)?;
         let call = |accumulator| Call { total: Total::Plain(accumulator), stored: Stored::Nothing };
         (serde_json::to_value(&group), group.accumulators.into_iter().map(call).collect())
     };

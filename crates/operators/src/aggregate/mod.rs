@@ -7,10 +7,10 @@
 mod arguments;
 mod changed;
 mod combiner;
+mod conversion;
 mod distinct;
 mod group;
 mod inspect;
-mod legacy;
 mod pages;
 mod partial;
 mod results;
@@ -27,9 +27,9 @@ use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Emit, GroupAggregate};
 
 use self::arguments::Arguments;
+pub(crate) use self::conversion::ConvertingAggregate;
 use self::group::{Changes, Group, Shape, Stores};
 pub(crate) use self::inspect::{describe_result, group_json};
-use self::legacy::Released;
 use self::pages::{DistinctPages, Page};
 use self::partial::has_row_readers;
 pub(crate) use self::partial::{Partial, PartialBolt};
@@ -46,7 +46,7 @@ pub(crate) const DECODERS: &[Decoder] = &[decode::<Page>];
 /// The key of the one group of a query without keys.
 const GLOBAL_KEY: [Value; 1] = [Value::Null];
 
-pub(crate) struct AggregateBolt {
+struct AggregateBolt {
     results: Results,
     keys: usize,
     shape: Shape,
@@ -54,7 +54,6 @@ pub(crate) struct AggregateBolt {
     ttl: Option<Duration>,
     groups: ValueState<Group>,
     stores: Stores,
-    released: Released,
     /// The number of groups that never expire.
     lasting: Counts,
     expiries: StoredTimers,
@@ -89,7 +88,6 @@ impl AggregateBolt {
     /// Applies changes to a key's group, and emits its new result if that is due.
     #[inline]
     fn update<'a>(&mut self, key: &[Value], changes: impl Changes<'a>, out: &mut Collector<'_>) -> Result {
-        self.convert_released(key, out)?;
         let expires = self.ttl.map(|ttl| (*self.now.get_or_insert_with(|| expiry::now(out)) + ttl).micros());
         self.results.begin(key, out);
 
@@ -152,21 +150,8 @@ impl AggregateBolt {
         if self.results.is_full() { self.results.emit_changed(&self.shape, self.groups, out) } else { Ok(()) }
     }
 
-    /// Moves a key's group from the tables of an earlier release, if they have it.
-    #[inline]
-    fn convert_released(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
-        if self.released.may_have_groups(out)?
-            && self.groups.get(out, key)?.is_none()
-            && let Some(group) = self.released.take(&self.shape, key, &mut self.stores, out)?
-        {
-            self.put(key, group, out)?;
-        }
-        Ok(())
-    }
-
     /// Removes and returns a key's group. The parts of it that other tables hold stay.
     fn take(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result<Option<Group>> {
-        self.convert_released(key, out)?;
         let Some(mut group) = self.groups.remove(out, key)? else { return Ok(None) };
 
         self.lasting.add(out, -i64::from(group.expires.is_none()))?;
@@ -186,7 +171,6 @@ impl AggregateBolt {
     fn create_global(&mut self, out: &mut Collector<'_>) -> Result {
         let Some(key_group) = self.global else { return Ok(()) };
         out.set_key_group(key_group);
-        self.convert_released(&GLOBAL_KEY, out)?;
         if self.groups.get(out, &GLOBAL_KEY)?.is_some() {
             return Ok(());
         }
@@ -206,11 +190,6 @@ impl AggregateBolt {
 
     /// Makes the groups from before an update that added the TTL expire at `at`.
     fn apply_ttl(&mut self, at: Timestamp, out: &mut Collector<'_>) -> Result {
-        for (key_group, key) in self.released.lasting_keys(out)? {
-            out.set_key_group(key_group);
-            self.convert_released(&key, out)?;
-        }
-
         for (key_group, count) in self.lasting.all(out)? {
             out.set_key_group(key_group);
             let mut keys = Vec::new();
@@ -278,13 +257,10 @@ impl Builtin for AggregateBolt {
         }
 
         streams.value_state::<Group>("aggregates").stored_timers("end", TimeDomain::Event);
-        if !setup.node.output.is_upsert() {
-            streams.stored_timers("due", TimeDomain::Processing);
-        }
+        streams.stored_timers("due", TimeDomain::Processing);
         Counts::declare(streams, "lasting");
         Arguments::declare(streams);
         DistinctPages::declare(streams);
-        Released::declare(setup, streams);
     }
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
@@ -314,7 +290,6 @@ impl Builtin for AggregateBolt {
                 arguments: Arguments::open(context)?,
                 pages: DistinctPages::open(context, shape.aggregates.len())?,
             },
-            released: Released::open(setup, aggregation, context)?,
             lasting: Counts::open(context, "lasting")?,
             expiries: context.stored_timers("due")?,
             ends: context.stored_timers("end")?,

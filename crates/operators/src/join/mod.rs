@@ -26,7 +26,7 @@ use crate::builtin::Builtin;
 use crate::decoder::{Decoder, decode};
 use crate::history::{Found, History, Span};
 use crate::keyed::{self, Keyed, Stored, was_passed};
-use crate::legacy;
+use crate::memory_tables;
 use crate::setup::Planned;
 use crate::transform::{Transformer, all_hold, event_time};
 use crate::values::append;
@@ -54,17 +54,17 @@ fn expired_times(join: &IntervalJoin, side: usize, out: &Collector<'_>) -> (i64,
 
 /// Converts a key group of release 0.2.0, which kept all rows of a key in one value.
 fn convert(old: &mut StateStore, out: &mut impl Scope, keyed: Keyed<Sides>, pages: MapState<Page>) -> Stored {
-    for (key, legacy::Sides { left, right, timer }) in legacy::take(old, out, legacy::STATE)? {
+    for (key, memory_tables::Sides { left, right, timer }) in memory_tables::take(old, out, memory_tables::STATE)? {
         let mut sides = Sides::with_timer(timer);
         for (side, kept) in [(LEFT, left), (RIGHT, right)] {
-            for legacy::Kept { time, matched, row } in kept {
+            for memory_tables::Kept { time, matched, row } in kept {
                 let full = sides.push(side, (time, matched), &row).expect("a decoded row can be encoded");
                 full.iter().try_for_each(|(sort, page)| pages.insert(out, &key, sort, page))?;
             }
         }
         keyed.values().insert(out, &key, sides)?;
     }
-    legacy::move_timers(old, out, legacy::TIMERS, keyed.timers())
+    memory_tables::move_timers(old, out, memory_tables::TIMERS, keyed.timers())
 }
 
 /// The results of the current call.
@@ -317,7 +317,7 @@ impl Builtin for JoinBolt {
     fn declare(spec: &Self::Spec, streams: &mut Declarer) {
         spec.setup.declare(streams);
         LateRows::declare(streams);
-        Keyed::<Sides>::declare::<legacy::Sides>(streams, TimeDomain::Event);
+        Keyed::<Sides>::declare::<memory_tables::Sides>(streams, TimeDomain::Event);
         streams.map_state::<Page>("pages");
         History::<bool>::declare(streams);
     }

@@ -29,7 +29,7 @@ use crate::builtin::{self, Builtin};
 use crate::expiry::Postponement;
 use crate::history::{Found, History, Span};
 use crate::keyed::{COUNTS, Counts, Stored, limit_lead, was_passed, watermark};
-use crate::legacy;
+use crate::memory_tables;
 use crate::operator::{Operator, OperatorInput};
 use crate::transform::event_time;
 use crate::values::Values;
@@ -439,8 +439,8 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
     fn declare((plan, on_error): &Self::Spec, streams: &mut Declarer) {
         streams.stream("default", &plan.output).rejected(*on_error);
         streams.value_state::<Entry<L::State>>("values").value_state::<Fixed>("fixed_deadlines");
-        legacy::declare::<Entry<L::State>>(streams, legacy::STATE);
-        legacy::declare::<Fixed>(streams, "fixed");
+        memory_tables::declare::<Entry<L::State>>(streams, memory_tables::STATE);
+        memory_tables::declare::<Fixed>(streams, "fixed");
         Counts::declare(streams, COUNTS);
         Queues::declare(streams);
         History::<()>::declare(streams);
@@ -448,8 +448,8 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
             LateRows::declare(streams);
         }
         streams.stored_timers("due", TimeDomain::Event).stored_timers("wall", TimeDomain::Processing);
-        legacy::declare_timers(streams, "order", TimeDomain::Event);
-        legacy::declare_timers(streams, "clock", TimeDomain::Processing);
+        memory_tables::declare_timers(streams, "order", TimeDomain::Event);
+        memory_tables::declare_timers(streams, "clock", TimeDomain::Processing);
     }
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
@@ -463,10 +463,11 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
         let queued = queues.tables;
         context.on_restore(move |old, out| {
             queued.convert(old, out)?;
-            legacy::move_timers(old, out, "order", timers[EVENT])?;
-            legacy::move_timers(old, out, "clock", timers[WALL])?;
-            legacy::move_values(old, out, ("fixed", fixed), |_| 0)?;
-            let entries = legacy::move_values(old, out, (legacy::STATE, state), |_| usize::from(L::MATCHES_ROWS))?;
+            memory_tables::move_timers(old, out, "order", timers[EVENT])?;
+            memory_tables::move_timers(old, out, "clock", timers[WALL])?;
+            memory_tables::move_values(old, out, ("fixed", fixed), |_| 0)?;
+            let entries =
+                memory_tables::move_values(old, out, (memory_tables::STATE, state), |_| usize::from(L::MATCHES_ROWS))?;
             counts.add(out, entries as i64)
         });
 

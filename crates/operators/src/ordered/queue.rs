@@ -18,7 +18,7 @@ use squall::{
 };
 
 use crate::keyed::Stored;
-use crate::legacy;
+use crate::memory_tables;
 
 /// The key of a group's timer.
 const SLOT: &u8 = &0;
@@ -104,7 +104,7 @@ pub(super) struct Tables {
 impl Tables {
     /// Converts a key group of release 0.2.0. Its timer stays as it is.
     pub fn convert(self, old: &mut StateStore, out: &mut impl Scope) -> Stored {
-        let Some(Whole { rows, .. }) = legacy::take_single(old, out, "queue")? else { return Ok(()) };
+        let Some(Whole { rows, .. }) = memory_tables::take_single(old, out, "queue")? else { return Ok(()) };
         let mut oldest_first = rows.into_sorted_vec().into_iter().rev();
         oldest_first.try_for_each(|Reverse((time, _, values))| self.push(out, time, values).map(drop))
     }

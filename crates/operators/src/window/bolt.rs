@@ -21,7 +21,7 @@ use crate::history::{Found, History, Span};
 use crate::keyed::{Keyed, OpenWindows, Stored, was_passed};
 use crate::setup::Planned;
 use crate::transform::{Checked, Transformer, event_time, timestamp};
-use crate::{COMPLETE, Corrections, legacy};
+use crate::{COMPLETE, Corrections, memory_tables};
 
 /// The extras of one key, by the end of their window.
 type Extras = BTreeMap<i64, Vec<Accumulator>>;
@@ -302,7 +302,7 @@ impl<W: Windows> Builtin for WindowBolt<W> {
         OpenWindows::declare(streams);
         History::<Emitted>::declare(streams);
         streams.value_state::<Extras>("extra_windows").map_state::<W::Entry>("more_windows");
-        legacy::declare::<Extras>(streams, "extras");
+        memory_tables::declare::<Extras>(streams, "extras");
     }
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
@@ -313,7 +313,7 @@ impl<W: Windows> Builtin for WindowBolt<W> {
 
         let counts = open.counts;
         context.on_restore(move |old, out| {
-            legacy::move_values(old, out, ("extras", extras), |_| 0)?;
+            memory_tables::move_values(old, out, ("extras", extras), |_| 0)?;
             paged::convert(old, out, keyed).and_then(|open| counts.add(out, open as i64))
         });
 

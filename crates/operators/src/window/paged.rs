@@ -11,7 +11,7 @@ use squall_sql::physical::Aggregation;
 
 use super::{Wanted, Windows};
 use crate::keyed::{Keyed, Stored};
-use crate::legacy;
+use crate::memory_tables;
 
 /// A value with more panes or sessions moves some to the map.
 const MAX_INLINE: usize = 128;
@@ -109,9 +109,9 @@ impl<W: Windows> Tables<W> {
 
 /// Converts a key group of release 0.2.0, and returns its number of panes or sessions.
 pub(super) fn convert<W: Windows>(old: &mut StateStore, out: &mut impl Scope, keyed: Keyed<Paged<W>>) -> Stored<usize> {
-    legacy::move_timers(old, out, legacy::TIMERS, keyed.timers())?;
+    memory_tables::move_timers(old, out, memory_tables::TIMERS, keyed.timers())?;
     let mut count = 0;
-    for (key, inline) in legacy::take::<W>(old, out, legacy::STATE)? {
+    for (key, inline) in memory_tables::take::<W>(old, out, memory_tables::STATE)? {
         count += inline.count();
         keyed.values().insert(out, &key, Paged { inline, stored: 0, highest: 0 })?;
     }

@@ -5,7 +5,6 @@
 pub use super::arrival::set_arrival_number;
 pub use super::changelog::{Changelog, WEIGHT};
 pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, RangeUnit, Ranking, Relative, SortOrder};
-pub use super::legacy::layout_version;
 pub use super::nodes::{
     Aggregation, ClockBound, ClockFilter, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator,
     Origin, OverWindow, PairJoin, PhysicalNode, PhysicalPlan, Shuffle, Stay, TemporalJoin, TopN, WindowAggregate,
@@ -16,6 +15,7 @@ pub use super::removals::RemovalSteps;
 pub use super::rules::{Demand, JoinRange, Threshold};
 pub use super::schema::{VERSION_COLUMNS, VERSIONS};
 pub use super::spans::Spans;
+pub use super::state_version::layout_version;
 pub use super::transform::{Item, Lookup, Step, Transform};
 pub use super::volatile::{CURRENT_TIME, RANDOM, UUID};
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};

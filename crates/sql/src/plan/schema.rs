@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use squall_types::Column;
 
 use super::changelog::Changelog;
-use super::legacy::layout_version;
+use super::state_version::layout_version;
 use crate::{Environment, Narrow};
 
 /// The stream on which a table with an event time emits its history. It only appends.

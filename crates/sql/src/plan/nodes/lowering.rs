@@ -14,8 +14,8 @@ use super::{
     Emit, Flow, Input, Join, Kind, Node, Operator, PhysicalNode, PhysicalPlan, Plan, Shuffle, Strategy, unique_names,
 };
 use crate::plan::changelog::Changelog;
-use crate::plan::legacy::{self, layout_version};
 use crate::plan::schema::is_plain_name;
+use crate::plan::state_version::{self, layout_version};
 use crate::plan::transform::{Item, Step, Transform, user_functions};
 use crate::plan::volatile;
 use crate::{Environment, Expr, SqlError};
@@ -164,7 +164,7 @@ impl Lowering<'_> {
         // A removal must repeat the row that a later operator has stored, so its state depends on every step.
         if !flow.output.is_append() {
             meaning.extend(flow.steps.iter().map(|step| step.describe(&flow.names)));
-            meaning.extend([flow.lineage.clone(), flow.layout.as_ref().map(legacy::text).unwrap_or_default()]);
+            meaning.extend([flow.lineage.clone(), flow.layout.as_ref().map(state_version::text).unwrap_or_default()]);
 
             let is_used = |name: &str| meaning.iter().any(|it| it.contains(&format!("${name}")));
             let params = self.env.params.iter().filter(|(name, _)| is_used(name));

@@ -7,7 +7,7 @@ use squall_types::topology::{LayoutValue, StateLayout};
 
 use super::Operator;
 use crate::plan::changelog::Changelog;
-use crate::plan::legacy;
+use crate::plan::state_version;
 use crate::plan::transform::{Step, Transform};
 
 /// The revision that each layout records. State that depends on a later one differs in its fields or its lineage.
@@ -222,12 +222,12 @@ impl PhysicalNode {
 
     /// Returns the version by which readers that know no layouts identify the keyed state.
     pub fn state_version(&self) -> Option<u32> {
-        self.layout.as_ref().map(legacy::version)
+        self.layout.as_ref().map(state_version::version)
     }
 
     /// Returns the other versions that the node reads, each with the aggregates or columns that it lacks.
     pub fn earlier_versions(&self) -> Vec<(u32, String)> {
-        self.layout.iter().flat_map(legacy::earlier_versions).collect()
+        self.layout.iter().flat_map(state_version::earlier_versions).collect()
     }
 }
 

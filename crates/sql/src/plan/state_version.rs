@@ -1,6 +1,6 @@
-//! Computes the state versions of releases 0.2 and 0.3, which hashed a text instead of storing a layout.
+//! Computes state versions, which are hashes of a text that describes a layout.
 //!
-//! Their checkpoints, and masters below feature level 9, know state only by these hashes. No text here may change.
+//! The checkpoints of releases 0.2 and 0.3 know state only by these hashes. No text here may change.
 
 use squall_types::topology::{LayoutPart, LayoutValue, StateLayout};
 

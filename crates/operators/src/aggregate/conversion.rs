@@ -1,18 +1,26 @@
-//! Reads the groups of releases 0.2 and 0.3, which had one operator for upserts and another for all other results.
+//! Converts the groups of releases 0.2 and 0.3, which had one operator for upserts and another for all other results.
 //!
-//! A group moves to the current table when its key is next used, so that a large state delays no restore. The types here
-//! are stored, and may not change.
+//! Later releases converted a group only when its key was used, so their checkpoints can have such groups too. The types
+//! here are stored, and may not change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use squall::{BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Value, ValueState};
+use squall::{
+    BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Timer, Timestamp, Tuple, Value,
+    ValueState,
+};
 use squall_component::api::{BoltContextExt as _, OwnKeys};
-use squall_sql::physical::{Accumulator, Aggregation, DecimalSum};
+use squall_sql::physical::{Accumulator, Aggregation, DecimalSum, GroupAggregate};
 
+use super::AggregateBolt;
 use super::arguments::Slot;
 use super::group::{self, Shape, Stored, Stores};
+use crate::builtin::Builtin;
 use crate::keyed::{COUNTS, Counts, Keyed};
-use crate::legacy;
-use crate::setup::Setup;
+use crate::memory_tables;
+use crate::setup::{Planned, Setup};
 use crate::total::ExactSum;
 use crate::total::Total;
 
@@ -57,23 +65,72 @@ enum Tables {
         /// Its timers are also those of the current operator.
         keyed: Keyed<Group>,
         removable: ValueState<Removable>,
-        /// The number of groups that never expire. It is not kept up to date.
+        /// The number of groups that never expire.
         lasting: Counts,
     },
-    /// If the results only append, the store expires these groups itself.
-    Reduced { groups: ValueState<Reduced>, expire: bool },
+    Reduced(ValueState<Reduced>),
 }
 
-/// The groups that an earlier release has stored.
-pub(super) struct Released {
+/// Runs the aggregate, after it has moved the old groups of the restored state to the current table.
+pub(crate) struct ConvertingAggregate {
+    bolt: AggregateBolt,
+    /// `None` once the groups have moved.
+    old: Option<OldGroups>,
+}
+
+impl ConvertingAggregate {
+    /// Returns the operator. The first call converts its state, all of which has been restored by then.
+    #[inline]
+    fn converted(&mut self, out: &mut Collector<'_>) -> Result<&mut AggregateBolt> {
+        if let Some(old) = &self.old {
+            let key_group = out.key_group();
+            old.move_to(&mut self.bolt, out)?;
+            out.set_key_group(key_group);
+            self.old = None;
+        }
+        Ok(&mut self.bolt)
+    }
+}
+
+impl Builtin for ConvertingAggregate {
+    type Spec = Planned<GroupAggregate>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        AggregateBolt::declare(spec, streams);
+        OldGroups::declare(&spec.setup, streams);
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let old = OldGroups::open(&spec.setup, &spec.shape.aggregation, context)?;
+        Ok(Self { bolt: AggregateBolt::open(spec, context)?, old: Some(old) })
+    }
+
+    #[inline]
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        self.converted(out)?.execute(tuple, out)
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        self.converted(out)?.timer(timer, out)
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.converted(out)?.flush(out)
+    }
+
+    fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.converted(out)?.watermark(watermark, out)
+    }
+}
+
+/// The tables of the old groups.
+struct OldGroups {
     tables: Tables,
     aggregation: Aggregation,
-    /// For each key group that has been looked at, whether it had any.
-    is_occupied: Vec<Option<bool>>,
 }
 
-impl Released {
-    pub fn declare(setup: &Setup, streams: &mut Declarer) {
+impl OldGroups {
+    fn declare(setup: &Setup, streams: &mut Declarer) {
         if setup.node.output.is_upsert() {
             Keyed::<Group>::declare::<Group>(streams, TimeDomain::Processing);
             Counts::declare(streams, COUNTS);
@@ -83,7 +140,7 @@ impl Released {
         }
     }
 
-    pub fn open(setup: &Setup, aggregation: &Aggregation, context: &mut BoltContext<'_>) -> Result<Self> {
+    fn open(setup: &Setup, aggregation: &Aggregation, context: &mut BoltContext<'_>) -> Result<Self> {
         let tables = if setup.node.output.is_upsert() {
             let keyed = Keyed::<Group>::open(context)?;
             let lasting = Counts::open(context, COUNTS)?;
@@ -99,37 +156,58 @@ impl Released {
 
             Tables::Upserts { keyed, removable: context.value_state("removable")?.compact(), lasting }
         } else {
-            let expire = setup.node.output.is_append();
-            let groups = context.value_state_with_ttl("groups", setup.ttl.filter(|_| expire))?.compact();
-            Tables::Reduced { groups, expire }
+            // If the results only append, the store expires these groups itself.
+            let ttl = setup.ttl.filter(|_| setup.node.output.is_append());
+            Tables::Reduced(context.value_state_with_ttl("groups", ttl)?.compact())
         };
 
-        Ok(Self { tables, aggregation: aggregation.clone(), is_occupied: Vec::new() })
+        Ok(Self { tables, aggregation: aggregation.clone() })
     }
 
-    /// Returns `false` if the current key group is known to have no such groups.
-    #[inline]
-    pub fn may_have_groups(&mut self, out: &mut Collector<'_>) -> Result<bool> {
-        match self.is_occupied.get(out.key_group().index()) {
-            Some(Some(is_occupied)) => Ok(*is_occupied),
-            _ => self.look_for_groups(out),
-        }
-    }
-
+    /// Moves all groups to the bolt's table. This reads nothing if the state has none.
     #[cold]
-    fn look_for_groups(&mut self, out: &mut Collector<'_>) -> Result<bool> {
-        let keys = match self.tables {
-            Tables::Upserts { keyed, .. } => keyed.values().keys_in_group(out, None)?,
-            Tables::Reduced { groups, .. } => groups.keys_in_group(out, None)?,
-        };
+    fn move_to(&self, bolt: &mut AggregateBolt, out: &mut Collector<'_>) -> Result {
+        for key_group in self.key_groups(out)? {
+            out.set_key_group(key_group);
 
-        let index = out.key_group().index();
-        self.is_occupied.resize(self.is_occupied.len().max(index + 1), None);
-        Ok(*self.is_occupied[index].insert(!keys.is_empty()))
+            let mut keys = self.keys_after(None, out)?;
+            while let Some(last) = keys.last() {
+                for key in &keys {
+                    if let Some(group) = self.take(&bolt.shape, key, &mut bolt.stores, out)? {
+                        bolt.put(key, group, out)?;
+                    }
+                }
+                keys = self.keys_after(Some(last), out)?;
+            }
+
+            if let Tables::Upserts { lasting, .. } = self.tables {
+                let count = lasting.get(out)?;
+                lasting.add(out, -count)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the key groups that have old groups.
+    fn key_groups(&self, out: &mut Collector<'_>) -> Result<BTreeSet<KeyGroup>> {
+        let mut found = BTreeSet::new();
+        match self.tables {
+            Tables::Upserts { keyed, .. } => keyed.values().for_each(out, |group, _, _| _ = found.insert(group))?,
+            Tables::Reduced(groups) => groups.for_each(out, |group, _, _| _ = found.insert(group))?,
+        }
+        Ok(found)
+    }
+
+    /// Returns the next page of the current key group's keys.
+    fn keys_after(&self, after: Option<&[Value]>, out: &mut Collector<'_>) -> Result<Vec<Vec<Value>>> {
+        Ok(match self.tables {
+            Tables::Upserts { keyed, .. } => keyed.values().keys_in_group(out, after)?,
+            Tables::Reduced(groups) => groups.keys_in_group(out, after)?,
+        })
     }
 
     /// Removes a key's group, and returns it in the current form. It may still need to be adapted to the `shape`.
-    pub fn take(
+    fn take(
         &self,
         shape: &Shape,
         key: &[Value],
@@ -137,7 +215,7 @@ impl Released {
         out: &mut Collector<'_>,
     ) -> Result<Option<group::Group>> {
         match self.tables {
-            Tables::Reduced { groups, .. } => Ok(groups.remove(out, key)?.map(|group| group.convert(shape))),
+            Tables::Reduced(groups) => Ok(groups.remove(out, key)?.map(|group| group.convert(shape))),
             Tables::Upserts { keyed, removable, .. } => {
                 let Some(mut group) = keyed.values().remove(out, key)? else { return Ok(None) };
                 group.upgrade(&self.aggregation);
@@ -152,27 +230,6 @@ impl Released {
                 .map(Some)
             }
         }
-    }
-
-    /// Returns the keys of the groups that never expire. The caller must [`take`](Self::take) them all.
-    pub fn lasting_keys(&self, out: &mut Collector<'_>) -> Result<Vec<(KeyGroup, Vec<Value>)>> {
-        let mut keys = Vec::new();
-
-        match self.tables {
-            Tables::Reduced { expire: true, .. } => {}
-            Tables::Reduced { groups, .. } => groups.for_each(out, |group, key, _| keys.push((group, key.to_vec())))?,
-            Tables::Upserts { keyed, lasting, .. } => {
-                for (key_group, count) in lasting.all(out)? {
-                    out.set_key_group(key_group);
-                    keyed.values().for_each_in_group(out, |key, group| {
-                        keys.extend(group.expires.is_none().then(|| (key_group, key.to_vec())));
-                    })?;
-                    lasting.add(out, -count)?;
-                }
-            }
-        }
-
-        Ok(keys)
     }
 }
 
@@ -189,7 +246,7 @@ impl KeyMerger {
         let Self { keyed, lasting, .. } = *self;
         let values = keyed.values();
 
-        for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(legacy::STATE, old_group)? {
+        for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(memory_tables::STATE, old_group)? {
             let canonical = self.aggregation.canonical(&key);
             if *canonical == *key {
                 continue;
