@@ -8,8 +8,8 @@ use std::cmp::Ordering;
 use squall_control::{Deployed, HeadSummary, State, Target};
 use squall_daemon::releases::{TOO_OLD, is_old_program};
 use squall_types::Code;
-use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, HEAD_KEY, NEWEST_FORMAT, STORED_FORM};
+use squall_types::cluster::{BlobId, TopologyName};
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::{Checked, Component};
 
@@ -35,10 +35,7 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     };
     let old = old.filter(|old| old.has_checkpoints());
     let new = read::checked(read::topology(description)?)?;
-    if package.and_then(|id| state.blobs().get(&id)).is_some_and(|blob| is_old_program(new.topology(), blob.size)) {
-        let cause = format!("that version of {name} is older than release 0.5.0, so it cannot take checkpoints here");
-        return Err(Fault::new(tonic::Code::FailedPrecondition, TOO_OLD, cause, "submit it with this release"));
-    }
+    refuse_old_program(state, &new, package)?;
     if let Some(problem) = new.checkpoint_problem() {
         return Err(Fault::field("description", problem));
     }
@@ -59,6 +56,24 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
         squall_control::takes_over(name, old.shape().checked(), &new, state.level())?;
     }
     Ok(())
+}
+
+/// Checks that the cluster can run a topology from a backup, which its activation starts.
+pub(super) fn admit_restored(state: &State, name: &TopologyName) -> Answer<()> {
+    let Some(topology) = state.topology(name).filter(|it| it.is_restored() && !it.is_finished()) else { return Ok(()) };
+    refuse_old_program(state, topology.shape().checked(), topology.current().package)
+}
+
+fn refuse_old_program(state: &State, version: &Checked, package: Option<BlobId>) -> Answer<()> {
+    let topology = version.topology();
+    let bytes = package.and_then(|id| state.blobs().get(&id)).map_or(0, |blob| blob.size);
+    if !is_old_program(topology, bytes) {
+        return Ok(());
+    }
+
+    let cause = format!("that version of {} takes checkpoints with a program from before release 0.5.0", topology.name);
+    let next_step = "use `squall apply FILE --upgrade` for a pipeline, or submit a new build of a program";
+    Err(Fault::new(tonic::Code::FailedPrecondition, TOO_OLD, cause, next_step))
 }
 
 /// Refuses a pipeline that would read its own results through other pipelines.
@@ -292,16 +307,21 @@ mod tests {
 
     #[test]
     fn a_binary_from_before_the_previous_release_cannot_take_checkpoints() {
-        let mut history = History::new(1);
-        history.done(Command::StoreBlob { id: blob(1), size: 50 << 20, held_by: [id(1)].into() });
-
         for (format, expected) in [(5, Some(TOO_OLD)), (6, None)] {
+            let mut history = History::new(1);
+            history.done(Command::StoreBlob { id: blob(1), size: 50 << 20, held_by: [id(1)].into() });
+
             let submit = version(masters(), "i64");
             let mut description: Value = serde_json::from_str(&submit.description).unwrap();
             description["config"][NEWEST_FORMAT.key()] = format.into();
 
             let submit = Submit { description: description.to_string().into(), package: Some(blob(1)), ..submit };
-            assert_eq!(refusal(&history, submit, false), expected);
+            assert_eq!(refusal(&history, submit.clone(), false), expected);
+
+            history.done(Command::Submit(Box::new(submit)));
+            let cluster = history.state.cluster();
+            let restored = history.state.clone().into_new_cluster(cluster, [].into(), |_| true);
+            assert_eq!(admit_restored(&restored, &topology("words")).err().map(|fault| fault.code()), expected);
         }
     }
 

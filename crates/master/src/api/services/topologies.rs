@@ -356,7 +356,9 @@ impl Topologies for TopologiesService {
     }
 
     async fn activate(&self, request: Request<v1::ActivateRequest>) -> Result<Response<v1::Applied>, Status> {
-        self.change(request, |it| Ok((it.mutation, Command::Activate(read::parsed("name", &it.name)?)))).await
+        let name = read::parsed("name", &request.get_ref().name)?;
+        checkpoint_rules::admit_restored(&self.0.read(), &name)?;
+        self.change(request, |it| Ok((it.mutation, Command::Activate(name)))).await
     }
 
     async fn deactivate(&self, request: Request<v1::DeactivateRequest>) -> Result<Response<v1::Applied>, Status> {
