@@ -39,10 +39,7 @@ enum Kind {
     Relative(PathBuf),
     #[error("this worker does not support secrets; upgrade it, and set `secrets.environment` or `secrets.folders`")]
     NoPolicy,
-    #[error(
-        "the secret {0:?} is not set for this topology, or the worker is older than release 0.4; run `squall secrets \
-         set {0} --for TOPOLOGY`"
-    )]
+    #[error("the secret {0:?} is not set for this topology; run `squall secrets set {0} --for TOPOLOGY`")]
     NotStored(String),
     #[error("only a cluster stores the secret {0:?}; for a local run, set the environment variable {1}")]
     NotLocal(String, String),

@@ -45,8 +45,5 @@ pub(super) async fn show(
     let Some(it) = versions.versions.into_iter().find(|it| it.version == describe) else {
         return Err(Failure::invalid(StatusCode::NOT_FOUND, format!("topology {name} retains no version {describe}")));
     };
-    if it.description.is_empty() {
-        return Err(Failure::unavailable("the leader runs an earlier release, which does not describe versions"));
-    }
     Ok(Json(Definition::new(describe, &it.package, parse(&it.description), it.config.into_iter().collect())))
 }

@@ -18,7 +18,7 @@ use crate::stores::checkpoint_files::{self, lineage_of};
 pub(crate) enum Reader {
     /// The caller, with a signed URL.
     Caller,
-    /// The leader, for a client or an older worker. It also tells for certain whether a file is lost.
+    /// The leader, for a client. It also tells for certain whether a file is lost.
     Leader,
 }
 

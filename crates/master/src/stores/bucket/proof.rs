@@ -135,9 +135,6 @@ async fn prove_on_worker(core: &Core, client: &Client, name: String, address: St
     match answer.map(|answer| answer.map(|result| result.into_inner().error)) {
         Ok(Ok(error)) if error.is_empty() => Proof::Passed,
         Ok(Ok(error)) => Proof::Failed(format!("worker {name} cannot use the bucket {}: {error}", client.url())),
-        Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-            Proof::Skipped(format!("worker {name} has an older release, so its files still go to the masters"))
-        }
         Ok(Err(_)) | Err(_) => Proof::Skipped(format!("worker {name} does not answer, so its access was not tested")),
     }
 }
