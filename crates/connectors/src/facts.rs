@@ -216,12 +216,22 @@ pub struct SinkFacts {
     pub rolls_files: bool,
     /// Whether it writes to standard output.
     pub is_stdio: bool,
+    /// Whether a task waits for each request, and any task may take any row. More tasks then write one sender's rows faster.
+    pub can_spread: bool,
 }
 
 impl SinkFacts {
     /// Creates cautious facts: the sink has no known target, and never deletes stale keys.
     pub fn new(writes: Writes) -> Self {
-        Self { target: None, writes, compares: Compares::Nothing, stages: false, rolls_files: false, is_stdio: false }
+        Self {
+            target: None,
+            writes,
+            compares: Compares::Nothing,
+            stages: false,
+            rolls_files: false,
+            is_stdio: false,
+            can_spread: false,
+        }
     }
 
     /// Creates the facts of a sink that appends to the target with this name.

@@ -124,6 +124,11 @@ impl Rejecter {
         }
         self.on_error
     }
+
+    /// Withdraws the fatal error of a record that has since been processed.
+    pub fn clear(&self) {
+        self.health.clear();
+    }
 }
 
 /// Formats a row as a JSON object, with its fields in order.

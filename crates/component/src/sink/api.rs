@@ -322,20 +322,42 @@ impl Rejects {
 #[error("{message}")]
 pub struct SinkError {
     message: String,
-    fatal: bool,
+    handling: Handling,
     kind: ProblemKind,
+}
+
+/// The runtime's response to a [`SinkError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handling {
+    Retry,
+    Fatal,
+    StoppedAtRow,
 }
 
 impl SinkError {
     /// Creates a transient error. The runtime reports it and repeats the call with backoff, without a limit.
     pub fn retry(error: impl Into<Failure>) -> Self {
-        Self { message: error.into().chain(), fatal: false, kind: ProblemKind::Unknown }
+        Self { message: error.into().chain(), handling: Handling::Retry, kind: ProblemKind::Unknown }
     }
 
     /// Creates an error that needs an operator. It ends a local run. In a cluster, the task stops taking rows and the
     /// status shows the error.
     pub fn fatal(error: impl Into<Failure>) -> Self {
-        Self { message: error.into().chain(), fatal: true, kind: ProblemKind::Unknown }
+        Self { message: error.into().chain(), handling: Handling::Fatal, kind: ProblemKind::Unknown }
+    }
+
+    /// Ends a commit under [`OnError::Fail`](crate::OnError::Fail) that has written neither the row in its [`Rejects`] nor
+    /// any later one.
+    ///
+    /// The runtime reports that row as a fatal error, which ends a local run. In a cluster it repeats the commit, and
+    /// withdraws the error once the target accepts the row.
+    pub fn stopped_at_row() -> Self {
+        let message = "the target has refused a row".to_owned();
+        Self { message, handling: Handling::StoppedAtRow, kind: ProblemKind::Unknown }
+    }
+
+    pub(super) fn is_stopped_at_row(&self) -> bool {
+        self.handling == Handling::StoppedAtRow
     }
 
     /// Sets the kind, from which a cluster decides whether another worker could help.
@@ -351,6 +373,6 @@ impl SinkError {
 
     /// Returns `true` if the error was created with [`fatal`](Self::fatal).
     pub fn is_fatal(&self) -> bool {
-        self.fatal
+        self.handling == Handling::Fatal
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
+use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call, retry_commit};
 use super::{BackgroundCommit, CommitId, CompleteResult, Rejects, Sink, SinkCheckpoints, StagedParts, findings};
 use crate::checkpoint::format::Section;
 use crate::output::reject::OnError;
@@ -43,6 +43,7 @@ impl Driver {
         open: &mut Open,
     ) -> Result<bool, Stopped> {
         let began = Instant::now();
+        let schema = &checkpoints.schema;
         let mut rejects = Rejects::default();
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
 
@@ -55,13 +56,13 @@ impl Driver {
                     None => false,
                 };
                 if !is_committed {
-                    retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+                    retry_commit!(self, schema, rejects, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
                 }
             }
             Output::Parts(section) => {
                 let mut parts = StagedParts::new(checkpoints.participant.store().clone(), section.clone());
                 parts.area = sink.staging_area();
-                retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
+                retry_commit!(self, schema, rejects, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
             }
         }
         if let Some(result) = &result {
@@ -69,7 +70,7 @@ impl Driver {
         }
 
         self.link.committing.set(0);
-        self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
+        self.apply_rejects(schema, &rejects, &mut rows)?;
         if self.link.rejecter.on_error() == OnError::Reject {
             self.reconciler.iter_mut().for_each(|reconciler| reconciler.set_refused(rows.refused));
         }

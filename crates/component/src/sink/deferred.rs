@@ -9,6 +9,7 @@ use squall_types::{ComponentId, Schema, StreamId, Value};
 
 use super::{Batching, CommitId, CompleteResult, Rejects, Rows, Sink, SinkError, StagedParts};
 use crate::api::Result;
+use crate::output::OnError;
 
 /// The setting that makes a sink without transactions write rows only after their checkpoint is durable.
 ///
@@ -35,6 +36,7 @@ enum Next<T> {
 /// Makes the rows themselves the staged output, and passes them to the inner sink on commit.
 pub(super) struct Deferred<S: Sink> {
     inner: S,
+    on_error: OnError,
     parts: Vec<Part>,
     /// The size of the last part.
     bytes: usize,
@@ -47,9 +49,10 @@ pub(super) struct Deferred<S: Sink> {
 }
 
 impl<S: Sink> Deferred<S> {
-    pub fn new(inner: S) -> Self {
+    pub fn new(inner: S, on_error: OnError) -> Self {
         Self {
             inner,
+            on_error,
             parts: Vec::new(),
             bytes: 0,
             done: 0,
@@ -59,25 +62,30 @@ impl<S: Sink> Deferred<S> {
         }
     }
 
-    async fn commit_part(&mut self, part: &Part) -> Result<(), SinkError> {
+    /// Returns `true` if a row is rejected and no later row may be written.
+    fn has_failed(&self) -> bool {
+        self.on_error == OnError::Fail && !self.rejects.is_empty()
+    }
+
+    /// Takes one part through the inner sink. `rejects` keeps only the rows of a call that fails.
+    async fn commit_part(&mut self, part: &Part, rejects: &mut Rejects) -> Result<(), SinkError> {
         loop {
-            let mut rejects = Rejects::default();
             match &self.next {
                 Next::Write => {
                     let (component, stream) = (ComponentId::new(&*part.component), StreamId::new(&*part.stream));
                     let schema = Schema::new(component, stream, Fields::new(&part.fields));
                     let rows = Rows { schema: &schema, values: &part.values, len: part.rows };
-                    self.inner.write(rows, &mut rejects).await?;
+                    self.inner.write(rows, rejects).await?;
                     self.next = Next::Stage;
                 }
                 Next::Stage => self.next = Next::Commit(self.inner.stage().await?),
                 Next::Commit(staged) => {
-                    self.inner.commit(None, staged, &mut rejects).await?;
+                    self.inner.commit(None, staged, rejects).await?;
                     self.next = Next::Write;
                 }
             }
             self.rejects.0.append(&mut rejects.0);
-            if matches!(self.next, Next::Write) {
+            if matches!(self.next, Next::Write) || self.has_failed() {
                 return Ok(());
             }
         }
@@ -130,8 +138,10 @@ impl<S: Sink> Sink for Deferred<S> {
     }
 
     async fn commit(&mut self, _: Option<CommitId>, parts: &Vec<Part>, rejects: &mut Rejects) -> Result<(), SinkError> {
-        while let Some(part) = parts.get(self.done) {
-            self.commit_part(part).await?;
+        while !self.has_failed()
+            && let Some(part) = parts.get(self.done)
+        {
+            self.commit_part(part, rejects).await?;
             self.done += 1;
         }
         self.done = 0;
@@ -149,11 +159,13 @@ impl<S: Sink> Sink for Deferred<S> {
         staged: &mut StagedParts<Vec<Part>>,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
-        while let Some(parts) = staged.get(self.committed).await? {
+        while !self.has_failed()
+            && let Some(parts) = staged.get(self.committed).await?
+        {
+            self.commit(None, parts, rejects).await?;
             // The rejects of a failed call are discarded, so they stay in `self` until the end.
-            let mut so_far = Rejects::default();
-            self.commit(None, parts, &mut so_far).await?;
-            (self.rejects, self.committed) = (so_far, self.committed + 1);
+            self.rejects = std::mem::take(rejects);
+            self.committed += 1;
         }
         self.committed = 0;
         rejects.0.append(&mut self.rejects.0);

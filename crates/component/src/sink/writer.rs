@@ -62,7 +62,12 @@ impl<S: Sink> DynSink for S {
     }
 
     fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>> {
-        if driver.link.defers { Box::pin(driver.run(Deferred::new(*self))) } else { Box::pin(driver.run(*self)) }
+        if driver.link.defers {
+            let on_error = driver.link.rejecter.on_error();
+            Box::pin(driver.run(Deferred::new(*self, on_error)))
+        } else {
+            Box::pin(driver.run(*self))
+        }
     }
 }
 
@@ -268,6 +273,19 @@ macro_rules! retry_call {
 }
 pub(super) use retry_call;
 
+/// Like [`retry_call`], for a commit that collects rows of `$schema` in `$rejects`.
+macro_rules! retry_commit {
+    ($driver:ident, $schema:expr, $rejects:ident, $call:expr) => {
+        loop {
+            let result = $call.await;
+            if $driver.check_commit(result, $schema, &$rejects).await? {
+                break;
+            }
+        }
+    };
+}
+pub(super) use retry_commit;
+
 /// The writer's side of the queue.
 pub struct Driver {
     pub(super) queue: mpsc::UnboundedReceiver<Message>,
@@ -395,7 +413,7 @@ impl Driver {
             }
         };
         let staged = retry_call!(self, sink.stage());
-        retry_call!(self, sink.commit(None, &staged, cleared(&mut rejects)));
+        retry_commit!(self, &schema, rejects, sink.commit(None, &staged, cleared(&mut rejects)));
         self.apply_rejects(&schema, &rejects, &mut open)?;
         self.link.written.add(open.rows.saturating_sub(open.refused) as u64);
         let busy = began.elapsed().saturating_sub(open.waited);
@@ -463,16 +481,43 @@ impl Driver {
                 Err(Stopped(None))
             }
             Err(error) => {
-                self.link.progress().retrying = true;
                 self.link.health.problem_of(error.kind().clone(), &error.to_string());
-                let delay = BACKOFF.with_jitter(u64::from(self.link.rejecter.task().get())).delay_after(self.failures);
-                self.failures = self.failures.saturating_add(1);
-                let task = self.link.rejecter.task().get();
-                tracing::debug!(task, failures = self.failures, ?delay, "retrying a call of a sink");
-                sleep(delay).await;
+                self.back_off().await;
                 Ok(None)
             }
         }
+    }
+
+    /// Reports the result of a commit. Returns `false`, after a delay, if the commit must be repeated.
+    pub(super) async fn check_commit(
+        &mut self,
+        result: Result<(), SinkError>,
+        schema: &Schema,
+        rejects: &Rejects,
+    ) -> Result<bool, Stopped> {
+        if result.as_ref().is_err_and(SinkError::is_stopped_at_row) {
+            self.link.health.clear();
+            // This reports the row as fatal. The writer goes on, so that a repair of the target needs no restart.
+            let _ = self.apply_rejects(schema, rejects, &mut Open::default());
+            self.back_off().await;
+            return Ok(false);
+        }
+
+        if result.is_ok() && self.failures > 0 {
+            self.link.rejecter.clear();
+        }
+        Ok(self.check(result).await?.is_some())
+    }
+
+    /// Waits before a failed call is repeated.
+    async fn back_off(&mut self) {
+        self.link.progress().retrying = true;
+
+        let task = self.link.rejecter.task().get();
+        let delay = BACKOFF.with_jitter(u64::from(task)).delay_after(self.failures);
+        self.failures = self.failures.saturating_add(1);
+        tracing::debug!(task, failures = self.failures, ?delay, "retrying a call of a sink");
+        sleep(delay).await;
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) struct Commit<'a> {
     pub was_held: bool,
     /// The complete result whose stale keys the transaction must delete, so that readers never see both.
     pub replaces: Option<&'a CompleteResult>,
+    /// Whether the output consists of the rows that the checkpoint's marker lists as refused.
+    pub resumes: bool,
 }
 
 /// A row that was not written.
@@ -57,8 +59,20 @@ impl StoredMarker {
     }
 }
 
+/// The way in which a transaction has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// All rows are committed except for the refused ones.
+    Written,
+    /// An earlier transaction has done that.
+    Repeated,
+    /// No row is committed, because a sink with `on_error = "fail"` has a refused row.
+    RolledBack,
+}
+
 /// The result of a commit for the task's own output.
 pub(crate) struct Committed {
+    pub ending: Ending,
     /// The refused rows, with their indexes in order.
     pub refused: Vec<(usize, Refusal)>,
     /// The number of suspect rows that were refused since the last written row.
@@ -67,9 +81,9 @@ pub(crate) struct Committed {
 
 impl Committed {
     /// Creates a result whose refusals are final.
-    pub(crate) fn new(refused: Refused, history: History<'_>) -> Self {
+    pub(crate) fn new(ending: Ending, refused: Refused, history: History<'_>) -> Self {
         let refused = refused.into_iter().map(|(row, reason)| (row, Refusal { reason, can_wait: false }));
-        Self { refused: refused.collect(), suspects: history.suspects }
+        Self { ending, refused: refused.collect(), suspects: history.suspects }
     }
 
     /// Returns the result of a commit that has nothing to write, or `None` if its rows must be written.
@@ -79,15 +93,16 @@ impl Committed {
         marker: &Marker,
         stored: Option<StoredMarker>,
         is_empty: bool,
-        history: History<'_>,
+        commit: Commit<'_>,
         server: &str,
     ) -> Result<Option<Self>, SinkError> {
         let is_repeated = marker.is_committed(stored.as_ref().map(|it| it.checkpoint), server)?;
 
         Ok(match stored {
+            Some(stored) if is_repeated && commit.resumes && !stored.refused.is_empty() => None,
             // Rejected rows belong to the next checkpoint, so a repeated commit must reject them again.
-            Some(stored) if is_repeated => Some(Self::new(stored.refused, history)),
-            _ if is_empty => Some(Self::new(Refused::new(), history)),
+            Some(stored) if is_repeated => Some(Self::new(Ending::Repeated, stored.refused, commit.history)),
+            _ if is_empty => Some(Self::new(Ending::Written, Refused::new(), commit.history)),
             _ => None,
         })
     }

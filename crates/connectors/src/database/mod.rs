@@ -9,5 +9,6 @@ pub(crate) mod commit;
 pub(crate) mod held;
 pub(crate) mod lookup;
 pub(crate) mod output;
+mod refused;
 pub(crate) mod stale;
 pub(crate) mod task;

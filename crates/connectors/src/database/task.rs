@@ -9,9 +9,10 @@ use squall::{
 use squall_component::sink::CompleteResult;
 use squall_types::topology::rebuild::SINK_OUTPUT;
 
-use super::commit::{Commit, Committed, POLL, Refusal, SPLIT_PATIENCE};
+use super::commit::{Commit, Committed, Ending, POLL, Refusal, SPLIT_PATIENCE};
 use super::held::{History, Stop};
 use super::output::Output;
+use super::refused;
 use super::stale::Reconcile;
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_if_stalled, report_open};
@@ -26,6 +27,12 @@ pub(crate) trait Database: Send + Sync + 'static {
 
     /// Returns the columns of the sink's input.
     fn input(&self) -> &[Column];
+
+    /// Returns the columns by which a row replaces an earlier one.
+    fn key(&self) -> &[String];
+
+    /// Returns `true` if the sink has `on_error = "fail"`. A refused row then rolls its transaction back.
+    fn fails(&self) -> bool;
 
     /// Returns `true` if the sink commits after checkpoints, exactly once. Called after `prepare`.
     fn has_markers(&self) -> bool;
@@ -113,12 +120,13 @@ impl<D: Database> TableSink<D> {
         }
     }
 
-    /// Commits the rows that the server accepts, and returns the others.
-    async fn commit_accepted(
+    /// Runs one transaction. See [`Commit::resumes`].
+    async fn transact(
         &mut self,
         id: Option<&CommitId>,
-        mut output: Output<'_>,
-    ) -> Result<Vec<(Vec<Value>, Refusal)>, SinkError> {
+        output: &mut Output<'_>,
+        resumes: bool,
+    ) -> Result<Committed, SinkError> {
         let history = History {
             suspects: self.suspects,
             held: self.held_since.map_or(Duration::ZERO, |since| since.elapsed()),
@@ -132,10 +140,11 @@ impl<D: Database> TableSink<D> {
             id: id.filter(|_| has_markers),
             history,
             was_held: self.held_since.is_some(),
-            replaces: self.complete.as_ref().filter(|result| has_markers && result.deletes_stale),
+            replaces: self.complete.as_ref().filter(|result| has_markers && result.deletes_stale && !resumes),
+            resumes,
         };
 
-        let write = Box::pin(self.database.transact(self.session.take(), commit, &mut output));
+        let write = Box::pin(self.database.transact(self.session.take(), commit, output));
         let result = report_if_stalled(self.health.as_ref(), || self.database.slow(), &self.has_progress, write).await;
         if let Err(Stop::Held(_)) = result {
             self.held_since.get_or_insert_with(Instant::now);
@@ -143,32 +152,57 @@ impl<D: Database> TableSink<D> {
 
         let (session, committed) = result.map_err(|(Stop::Held(error) | Stop::Failed(error))| error)?;
         self.session = Some(session);
-        self.suspects = committed.suspects;
-        self.held_since = None;
-
-        let width = self.database.input().len();
-        let mut places = committed.refused.into_iter().peekable();
-        let mut refused = Vec::new();
-        let mut index = 0;
-        let mut start = 0;
-        while places.peek().is_some()
-            && let Some(part) = output.part(index).await?
-        {
-            let values = part.values(self.database.input());
-            let end = start + values.len() / width;
-            while let Some((row, refusal)) = places.next_if(|(row, _)| *row < end) {
-                refused.extend(values.chunks(width).nth(row - start).map(|row| (row.to_vec(), refusal)));
-            }
-            index += 1;
-            start = end;
+        if committed.ending != Ending::RolledBack {
+            self.suspects = committed.suspects;
+            self.held_since = None;
         }
-        Ok(refused)
+        Ok(committed)
+    }
+
+    /// Commits the rows that the server accepts, and returns the others.
+    ///
+    /// A sink that [fails](Database::fails) commits all rows or none. In that case, `rejects` gets the row at fault.
+    async fn commit_accepted(
+        &mut self,
+        id: Option<&CommitId>,
+        mut output: Output<'_>,
+        rejects: &mut Rejects,
+    ) -> Result<Vec<(Vec<Value>, Refusal)>, SinkError> {
+        let committed = self.transact(id, &mut output, false).await?;
+        if committed.ending != Ending::Repeated || committed.refused.is_empty() || !self.database.fails() {
+            return self.refused_rows(output, committed, rejects).await;
+        }
+
+        // Another policy or an earlier release has committed the checkpoint without these rows.
+        let missing =
+            refused::missing(&mut output, self.database.input(), self.database.key(), &committed.refused).await?;
+        let mut output = Output::Whole(&missing);
+        let committed = self.transact(id, &mut output, true).await?;
+        self.refused_rows(output, committed, rejects).await
+    }
+
+    /// Returns the rows that a transaction has left out. Fails if it has rolled back.
+    async fn refused_rows(
+        &mut self,
+        mut output: Output<'_>,
+        committed: Committed,
+        rejects: &mut Rejects,
+    ) -> Result<Vec<(Vec<Value>, Refusal)>, SinkError> {
+        let rows = refused::rows(&mut output, self.database.input(), committed.refused).await?;
+        if committed.ending != Ending::RolledBack {
+            return Ok(rows);
+        }
+
+        if let Some((row, refusal)) = rows.into_iter().min_by_key(|(_, refusal)| refusal.can_wait) {
+            rejects.push(&row, refusal.reason);
+        }
+        Err(SinkError::stopped_at_row())
     }
 
     /// Retries the rows of a batch that depend on another task's transaction.
     ///
     /// The batch's other rows are committed first, because that task may be waiting for them in turn.
-    async fn retry_waiting_rows(&mut self) -> Result<(), SinkError> {
+    async fn retry_waiting_rows(&mut self, rejects: &mut Rejects) -> Result<(), SinkError> {
         for attempts in 0.. {
             let waiting = || self.refused.iter().filter(|(_, refusal)| refusal.can_wait);
             let Some((_, first)) = waiting().next() else { break };
@@ -185,7 +219,7 @@ impl<D: Database> TableSink<D> {
 
             let count = waiting().count();
             let rows = StagedRows::new(self.database.input(), waiting().flat_map(|(row, _)| row).cloned().collect());
-            let result = self.commit_accepted(None, Output::Whole(&rows)).await;
+            let result = self.commit_accepted(None, Output::Whole(&rows), rejects).await;
             if !result.as_ref().is_ok_and(|refused| refused.len() == count) {
                 self.written_at = Instant::now();
             }
@@ -211,11 +245,11 @@ impl<D: Database> TableSink<D> {
         }
 
         if self.refused.is_empty() {
-            self.refused = self.commit_accepted(id.as_ref(), output).await?;
+            self.refused = self.commit_accepted(id.as_ref(), output, rejects).await?;
             self.written_at = Instant::now();
         }
         if !self.database.has_markers() {
-            self.retry_waiting_rows().await?;
+            self.retry_waiting_rows(rejects).await?;
         }
 
         self.checked = writer;

@@ -213,7 +213,8 @@ impl SinkConnector for HttpSinkOptions {
 
     fn facts(&self) -> SinkFacts {
         // The URL may hold a secret, so it is not a target.
-        SinkFacts::new(Writes::Appends)
+        // A deletion must not overtake the row that it deletes.
+        SinkFacts { can_spread: self.delete_body.is_none(), ..SinkFacts::new(Writes::Appends) }
     }
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
@@ -239,9 +240,11 @@ impl SinkConnector for HttpSinkOptions {
         let plan = self.plan(&sink.input)?;
         let max_hold = self.max_hold.unwrap_or(DEFAULT_HOLD);
         let has_explicit_on_error = sink.has_explicit_on_error || sink.on_error != OnError::default();
+        let fails = sink.on_error == OnError::Fail;
 
         Ok(topology.sink(sink.id.as_str(), sink.on_error, move || HttpSink {
             plan: plan.clone(),
+            fails,
             health: None,
             endpoint: None,
             random: RandomState::new(),
@@ -295,6 +298,8 @@ struct Batch {
 
 struct HttpSink {
     plan: Plan,
+    /// Whether the sink has `on_error = "fail"`. It then sends no request after that of a refused row.
+    fails: bool,
     health: Option<HealthReporter>,
     endpoint: Option<Endpoint>,
     random: RandomState,
@@ -346,7 +351,14 @@ impl HttpSink {
 
         // Later rows are repeated too. Otherwise an old version of a document could replace a newer one.
         let mut result = Ok(());
-        let answers = Vec::from_iter(answers.into_iter().map_while(|it| it.map_err(|error| result = Err(error)).ok()));
+        let mut answers =
+            Vec::from_iter(answers.into_iter().map_while(|it| it.map_err(|error| result = Err(error)).ok()));
+        if self.fails
+            && let Some(first) = answers.iter().position(|answer| matches!(answer, Answer::Refused(_)))
+        {
+            answers.truncate(first + 1);
+            result = Ok(());
+        }
         if answers.len() < rows.len() {
             self.send_next(rows.split_off(answers.len()), is_last_try);
         }
@@ -373,6 +385,9 @@ impl HttpSink {
             // Halving finds the rows at fault, and also helps if the request was too large.
             let second = rows.split_off(rows.len() / 2);
             [second, rows].into_iter().for_each(|half| self.send_next(half, is_last_try));
+        } else if self.fails {
+            self.refused.push((rows[0].0.clone(), reason));
+            self.send_next(rows, false);
         } else if is_certain || is_last_try {
             self.refused.push((rows.remove(0).0, reason));
         } else if self.refusals.is_holding(Instant::now()) {
@@ -480,6 +495,12 @@ impl Sink for HttpSink {
             match checked {
                 Checked::Whole(answer) => self.handle_answer(batch.rows, batch.is_last_try, answer)?,
                 Checked::ByRow(answers) => self.handle_rows(batch, answers)?,
+            }
+            if self.fails
+                && let Some((row, reason)) = self.refused.pop()
+            {
+                rejects.push(&row, reason);
+                return Err(SinkError::stopped_at_row());
             }
         }
         if let Some((_, reason)) = self.suspects.last() {

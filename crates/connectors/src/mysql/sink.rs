@@ -123,6 +123,7 @@ impl SinkConnector for MysqlSinkOptions {
             input: sink.input.clone(),
             has_markers: self.exactly_once,
             has_explicit_on_error: sink.has_explicit_on_error,
+            fails: sink.on_error == OnError::Fail,
             others: others.iter().map(|(other, _)| (other.url.clone(), other.table.clone())).collect(),
         };
         Ok(topology.sink(&sink.id, sink.on_error, move || TableSink::new(task.clone())))

@@ -15,7 +15,7 @@ use super::stale::Comparison;
 use super::target::{Writer, check_foreign_keys};
 use super::url::Url;
 use super::write::{Failure, Sender};
-use crate::database::commit::{Commit, Committed, Refused};
+use crate::database::commit::{Commit, Committed, Ending, Refused};
 use crate::database::held::{Circumstances, History, Stop};
 use crate::database::output::Output;
 use crate::database::stale::Reconcile;
@@ -34,6 +34,8 @@ pub(super) struct Mysql {
     /// Whether the sink commits after checkpoints, exactly once.
     pub has_markers: bool,
     pub has_explicit_on_error: bool,
+    /// Whether the sink has `on_error = "fail"`.
+    pub fails: bool,
     /// The URL and the table of each other MySQL sink of the topology.
     pub others: Vec<(Secret, String)>,
 }
@@ -181,6 +183,14 @@ impl Database for Mysql {
         &self.input
     }
 
+    fn key(&self) -> &[String] {
+        &self.key
+    }
+
+    fn fails(&self) -> bool {
+        self.fails
+    }
+
     fn has_markers(&self) -> bool {
         self.has_markers
     }
@@ -222,7 +232,7 @@ impl Database for Mysql {
             let stored =
                 markers.lock(&mut session.connection, marker).await.map_err(|error| session.failure(&error))?;
             let server = &session.connection.server;
-            if let Some(done) = Committed::without_writing(marker, stored, output.is_empty(), history, server)? {
+            if let Some(done) = Committed::without_writing(marker, stored, output.is_empty(), commit, server)? {
                 session.connection.roll_back().await.map_err(|error| session.failure(&error))?;
                 return Ok((session, done));
             }
@@ -230,6 +240,11 @@ impl Database for Mysql {
 
         let table = session.lock_table().await?;
         let refused = Box::pin(self.write(&mut session, &table, output, history)).await?;
+        if self.fails && !refused.is_empty() {
+            session.connection.roll_back().await.map_err(|error| session.failure(&error))?;
+            return Ok((session, Committed::new(Ending::RolledBack, refused, history)));
+        }
+
         if let Some(result) = commit.replaces {
             Box::pin(self.delete_stale(&mut session, &table, result, history)).await?;
         }
@@ -238,7 +253,7 @@ impl Database for Mysql {
             markers.set(&mut session.connection, marker, &refused).await.map_err(|error| session.failure(&error))?;
         }
         session.connection.commit().await.map_err(|error| session.failure(&error))?;
-        Ok((session, Committed::new(refused, history)))
+        Ok((session, Committed::new(Ending::Written, refused, history)))
     }
 
     async fn reconcile(&self, session: Option<Session>, request: Reconcile<'_>) -> Result<(Session, u64), SinkError> {

@@ -7,7 +7,6 @@
 use std::sync::atomic::Ordering;
 
 use squall::{CommitId, SinkError, StagedOutputs, StagedParts};
-use squall_component::sink::CompleteResult;
 
 use super::apply::{Applied, apply};
 use super::connection::END_IF_ABANDONED;
@@ -16,18 +15,12 @@ use super::markers::Markers;
 use super::session::Session;
 use super::stale::Comparison;
 use super::write::BEGIN;
-use crate::database::commit::{Committed, POLL, SPLIT_PATIENCE};
-use crate::database::held::{History, Stop};
+use crate::database::commit::{Commit, Committed, Ending, POLL, SPLIT_PATIENCE};
+use crate::database::held::Stop;
 use crate::database::output::Output;
 use crate::marker::{Marker, StagedRows};
 use crate::outage::Fault;
 use crate::ownership::Ownership;
-
-/// Returns the result of a transaction for one of its outputs.
-fn committed(applied: Applied, output: usize) -> Committed {
-    let own = applied.refused.into_iter().filter(|(place, _)| place.output == output);
-    Committed { refused: own.map(|(place, refusal)| (place.row, refusal)).collect(), suspects: applied.suspects }
-}
 
 /// The uncommitted output of another task.
 struct Peer {
@@ -42,11 +35,7 @@ struct Peer {
 /// After an error, either no row was written, or all were and the answer was lost.
 pub(super) struct Transaction<'a> {
     pub session: &'a Session,
-    pub history: History<'a>,
-    /// Whether the previous attempt held the rows.
-    pub was_held: bool,
-    /// The complete result whose stale keys the transaction must delete.
-    pub replaces: Option<&'a CompleteResult>,
+    pub commit: Commit<'a>,
 }
 
 impl Transaction<'_> {
@@ -65,8 +54,7 @@ impl Transaction<'_> {
         check_ownership(ownership)?;
 
         let Some(applied) = self.write(&mut [(OWN, output)]).await? else { return Ok(None) };
-        session.execute("COMMIT").await?;
-        Ok(Some(committed(applied, 0)))
+        self.end(applied, &[OWN], 0).await.map(Some)
     }
 
     /// Commits the output of a checkpoint with all that is tied to it, unless its marker shows that this is done.
@@ -90,9 +78,15 @@ impl Transaction<'_> {
 
         let stored = session.markers(OWN).get(session.client(), &marker).await.map_err(fail)?;
         let server = format!("PostgreSQL at {}", session.connection.address);
-        if let Some(done) = Committed::without_writing(&marker, stored, output.is_empty(), self.history, &server)? {
+        if let Some(done) = Committed::without_writing(&marker, stored, output.is_empty(), self.commit, &server)? {
             session.execute("ROLLBACK").await?;
             return Ok(Some(done));
+        }
+
+        if self.commit.resumes {
+            let Some(applied) = self.write(&mut [(OWN, output)]).await? else { return Ok(None) };
+            session.markers(OWN).clear_refused(session.client(), &marker).await.map_err(fail)?;
+            return self.end(applied, &[OWN], 0).await.map(Some);
         }
 
         let mut peers = if is_joint { self.read_peers(id, all).await? } else { Vec::new() };
@@ -102,9 +96,10 @@ impl Transaction<'_> {
         let (markers, mut outputs): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
 
         let Some(applied) = self.write(&mut outputs).await? else { return Ok(None) };
+        let members: Vec<_> = outputs.into_iter().map(|(member, _)| member).collect();
         let mut own = 0;
-        for (index, (task, (member, _))) in markers.into_iter().zip(outputs).enumerate() {
-            if !self.set_marker(task, member, index, &applied).await? {
+        for (index, task) in markers.into_iter().enumerate() {
+            if !self.set_marker(task, members[index], index, &applied).await? {
                 return Ok(None);
             }
             if task.writer == marker.writer {
@@ -112,8 +107,37 @@ impl Transaction<'_> {
             }
         }
 
-        session.execute("COMMIT").await?;
-        Ok(Some(committed(applied, own)))
+        self.end(applied, &members, own).await.map(Some)
+    }
+
+    /// Commits or rolls back, and returns the result for the output `own`. `members` has the sink of each output.
+    async fn end(&self, applied: Applied, members: &[usize], own: usize) -> Result<Committed, Stop> {
+        let ending = self.ending(&applied, members, own)?;
+        self.session.execute(if ending == Ending::Written { "COMMIT" } else { "ROLLBACK" }).await?;
+
+        let refused = applied.refused.into_iter().filter(|(place, _)| place.output == own);
+        let refused = refused.map(|(place, refusal)| (place.row, refusal)).collect();
+        Ok(Committed { ending, refused, suspects: applied.suspects })
+    }
+
+    /// Decides whether the transaction may commit. It may not if a sink that fails has a refused row.
+    fn ending(&self, applied: &Applied, members: &[usize], own: usize) -> Result<Ending, Stop> {
+        let session = self.session;
+
+        // Without markers, a row that can wait needs the others to be committed, and is then written on its own.
+        let stops = applied.refused.iter().filter(|(place, refusal)| {
+            session.sink(members[place.output]).fails && (self.commit.id.is_some() || !refusal.can_wait)
+        });
+        let Some((place, _)) = stops.min_by_key(|(place, _)| place.output != own) else { return Ok(Ending::Written) };
+        if place.output == own {
+            return Ok(Ending::RolledBack);
+        }
+
+        // The task that has the row reports it.
+        let member = members[place.output];
+        let id = &session.sink(member).id;
+        let cause = format!("the rows are held because the sink `{id}` has stopped at a row of the same commit");
+        Err(Stop::Held(session.cannot_write(member, &cause)))
     }
 
     /// Waits until no other task of the group is committing.
@@ -127,7 +151,7 @@ impl Transaction<'_> {
         let mut attempts = 0;
         while !Markers::try_lock(session.client(), &name).await.map_err(|error| session.failure(OWN, &error))? {
             // The holder reports its own delays.
-            self.history.has_progress.store(true, Ordering::Relaxed);
+            self.commit.history.has_progress.store(true, Ordering::Relaxed);
             tokio::time::sleep(POLL.delay_after(attempts)).await;
             attempts += 1;
         }
@@ -176,7 +200,7 @@ impl Transaction<'_> {
     /// Records the commit of one output with its refused rows. Returns `false` if another task has committed it.
     async fn set_marker(&self, marker: &Marker, member: usize, output: usize, applied: &Applied) -> Result<bool, Stop> {
         let session = self.session;
-        let waits = !session.sink(member).has_explicit_on_error || self.history.held < SPLIT_PATIENCE;
+        let waits = !session.sink(member).has_explicit_on_error || self.commit.history.held < SPLIT_PATIENCE;
 
         let mut refused = Vec::new();
         for (place, refusal) in applied.refused.iter().filter(|(place, _)| place.output == output) {
@@ -193,12 +217,12 @@ impl Transaction<'_> {
     async fn write(&self, outputs: &mut [(usize, Output<'_>)]) -> Result<Option<Applied>, Stop> {
         let session = self.session;
 
-        if let Some(result) = self.replaces {
-            Box::pin(Comparison { session, result, has_progress: self.history.has_progress }.delete_in_commit())
+        if let Some(result) = self.commit.replaces {
+            Box::pin(Comparison { session, result, has_progress: self.commit.history.has_progress }.delete_in_commit())
                 .await?;
         }
 
-        let applied = match Box::pin(apply(session, outputs, self.history)).await {
+        let applied = match Box::pin(apply(session, outputs, self.commit.history)).await {
             Err(failed @ Stop::Failed(_)) => return Err(failed),
             applied => applied,
         };
@@ -212,7 +236,7 @@ impl Transaction<'_> {
         }
 
         // The repair that has ended the hold may have come after the first rows were refused.
-        Ok(Some(applied?).filter(|applied| !(self.was_held && applied.has_suspects)))
+        Ok(Some(applied?).filter(|applied| !(self.commit.was_held && applied.has_suspects)))
     }
 }
 

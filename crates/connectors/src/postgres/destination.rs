@@ -23,6 +23,8 @@ pub(super) struct Destination {
     /// Whether the sink commits after checkpoints, exactly once.
     pub has_markers: bool,
     pub has_explicit_on_error: bool,
+    /// Whether the sink has `on_error = "fail"`.
+    pub fails: bool,
     pub has_several_tasks: bool,
 }
 

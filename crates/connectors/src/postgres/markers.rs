@@ -125,4 +125,10 @@ impl Markers {
             .await
             .map(|rows| rows == 1)
     }
+
+    /// Records in the open transaction that the marker's checkpoint has no refused rows any more.
+    pub(super) async fn clear_refused(&self, client: &Client, marker: &Marker) -> Result<(), Error> {
+        let update = format!("UPDATE {} SET rejected = '[]', committed_at = now() WHERE writer = $1", self.table);
+        client.execute_typed(&update, &[(&marker.writer, Type::TEXT)]).await.map(drop)
+    }
 }

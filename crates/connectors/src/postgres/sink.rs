@@ -63,6 +63,7 @@ impl PostgresSinkOptions {
             input: sink.input.clone(),
             has_markers: self.exactly_once,
             has_explicit_on_error: sink.has_explicit_on_error,
+            fails: sink.on_error == OnError::Fail,
             has_several_tasks: false,
         }
     }

@@ -75,6 +75,14 @@ impl Database for Postgres {
         &self.own.input
     }
 
+    fn key(&self) -> &[String] {
+        &self.own.key
+    }
+
+    fn fails(&self) -> bool {
+        self.own.fails
+    }
+
     fn has_markers(&self) -> bool {
         self.own.has_markers
     }
@@ -146,25 +154,19 @@ impl Database for Postgres {
     async fn transact(
         &self,
         session: Option<Session>,
-        commit: Commit<'_>,
+        mut commit: Commit<'_>,
         output: &mut Output<'_>,
     ) -> Result<(Session, Committed), Stop> {
         check_ownership(self.ownership.as_deref())?;
 
         let mut session = session.filter(|session| !session.client().is_closed());
-        let mut was_held = commit.was_held;
         loop {
             let session = match session.take() {
                 Some(session) => session,
                 None => self.connect().await.map_err(Fault::into_retry)?,
             };
 
-            let transaction = Transaction {
-                session: &session,
-                history: commit.history,
-                was_held: std::mem::take(&mut was_held),
-                replaces: commit.replaces,
-            };
+            let transaction = Transaction { session: &session, commit };
             let committed = match commit.id.zip(self.outputs.as_ref()) {
                 Some((id, all)) => transaction.commit_checkpoint(id, output.reborrow(), all).await?,
                 None => transaction.commit_batch(output.reborrow(), self.ownership.as_deref()).await?,
@@ -172,6 +174,7 @@ impl Database for Postgres {
             if let Some(committed) = committed {
                 return Ok((session, committed));
             }
+            commit.was_held = false;
         }
     }
 

@@ -287,7 +287,8 @@ impl Visitor for Adder<'_> {
     fn sink<T: SinkConnector>(&mut self) {
         if self.settings.is_none() && self.options["type"] == T::TYPE {
             let options: T = serde_json::from_value(without_type(self.options)).unwrap();
-            let sink = options.add(self.topology, self.id, OnError::Reject, &self.columns).unwrap();
+            let on_error = serde_json::from_value(self.options["on_error"].clone()).unwrap_or(OnError::Reject);
+            let sink = options.add(self.topology, self.id, on_error, &self.columns).unwrap();
             let _ = self.inputs.iter().fold(sink, |sink, input| sink.global(*input));
         }
     }
@@ -298,6 +299,7 @@ impl Visitor for Adder<'_> {
 fn without_type(options: &Value) -> Value {
     let mut options = options.clone();
     options.as_object_mut().unwrap().remove("type");
+    options.as_object_mut().unwrap().remove("on_error");
     options
 }
 

@@ -5,6 +5,8 @@
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod brokers;
 mod conformance;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod failing;
 mod file;
 #[cfg(feature = "http")]
 mod http;

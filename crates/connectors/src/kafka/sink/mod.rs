@@ -160,6 +160,6 @@ impl SinkConnector for KafkaSinkOptions {
         self.client.check().into_iter().next().map_or(Ok(()), Err)?;
         let layout = Arc::new(Layout::new(self, input).map_err(|mut errors| errors.swap_remove(0))?);
         let options = Arc::new(self.clone());
-        Ok(topology.sink(id, on_error, move || task::KafkaSink::new(options.clone(), layout.clone())))
+        Ok(topology.sink(id, on_error, move || task::KafkaSink::new(options.clone(), layout.clone(), on_error)))
     }
 }

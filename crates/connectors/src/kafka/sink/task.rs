@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer as _;
-use squall::{Batching, BoltContext, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, StagedParts, Value};
+use squall::{
+    Batching, BoltContext, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError, StagedParts, Value,
+};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -31,6 +33,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(2);
 pub(super) struct KafkaSink {
     options: Arc<KafkaSinkOptions>,
     layout: Arc<Layout>,
+    on_error: OnError,
     health: Option<HealthReporter>,
     producer: Option<(Producer, Arc<Watchdog>)>,
     /// Whether the sink commits after checkpoints.
@@ -46,10 +49,11 @@ pub(super) struct KafkaSink {
 }
 
 impl KafkaSink {
-    pub(super) fn new(options: Arc<KafkaSinkOptions>, layout: Arc<Layout>) -> Self {
+    pub(super) fn new(options: Arc<KafkaSinkOptions>, layout: Arc<Layout>, on_error: OnError) -> Self {
         Self {
             options,
             layout,
+            on_error,
             health: None,
             producer: None,
             uses_transactions: false,
@@ -136,10 +140,11 @@ impl KafkaSink {
         let (options, watched) = (self.options.clone(), watchdog.clone());
         let (health, is_restored) = (self.health.clone(), !self.has_staged);
         let is_retry = std::mem::replace(&mut self.has_failed, true);
+        let on_error = self.on_error;
         let commit = move || {
             let mut transactor =
                 last.map_or_else(|| Transactor::open(&options, &marker.writer, watched, health, is_retry), Ok)?;
-            let refused = transactor.commit(&marker, &layout, &values, part, is_restored)?;
+            let refused = transactor.commit(&marker, &layout, &values, part, is_restored, on_error)?;
             Ok::<_, CommitError>(((marker.writer, transactor), refused))
         };
         let ((send, result), runtime) = (oneshot::channel(), Handle::current());
@@ -372,6 +377,9 @@ impl Sink for KafkaSink {
         let (marker, mut index, mut part) = (Marker::new(&id), 0, Part { is_partial: true, ..Part::default() });
         while let Some(staged) = parts.get(index).await? {
             part = self.transact(&marker, staged, part, rejects).await?;
+            if self.on_error == OnError::Fail && !rejects.is_empty() {
+                break;
+            }
             index += 1;
         }
         Ok(())

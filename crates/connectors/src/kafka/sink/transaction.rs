@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::Producer as _;
-use squall::{Code, HealthReporter, Severity, SinkError, Value};
+use squall::{Code, HealthReporter, OnError, Severity, SinkError, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::KafkaSinkOptions;
@@ -128,7 +128,8 @@ impl Transactor {
         self.client.watchdog.clone()
     }
 
-    /// Writes the rows that are not in the topic yet, and returns the rows that Kafka refuses.
+    /// Writes the rows that are not in the topic yet, and returns the rows that Kafka refuses. Under
+    /// [`OnError::Fail`], the transaction of such a row is aborted, and no other follows.
     ///
     /// The parts of a checkpoint must come in order. After an error, the transactor must be dropped.
     pub(super) fn commit(
@@ -138,6 +139,7 @@ impl Transactor {
         values: &[Value],
         part: Part,
         is_restored: bool,
+        on_error: OnError,
     ) -> Result<Refused, CommitError> {
         (self.is_restored, self.part) = (is_restored, part);
         self.client.may_release.store(is_restored, Relaxed);
@@ -162,18 +164,25 @@ impl Transactor {
         if is_restored && latest.is_none() && !rows.is_empty() {
             self.check_expiry(marker, &batch).map_err(|error| self.client.failure(&error))?;
         }
+        let fails = on_error == OnError::Fail;
         let mut done = begun.map_or(0, |it| part.covered(it.progress().1, rows.len()));
         if begun.is_some_and(|it| it.has_refused) {
             // The rejected rows belong to the next checkpoint, so they were rolled back and must be found again.
             self.find_refused_again(&mut batch, done)?;
+            if fails && batch.refused.is_empty() {
+                // The marker does not tell which rows they were.
+                let cause = "an earlier run has committed it without the rows that Kafka refused then";
+                self.doubt(marker.checkpoint, cause, "find those rows in that run's log, and send them again");
+            }
         }
         if let Some(receipt) = receipt {
             done = self.settle(&batch, receipt, false).map_err(|error| self.error(&error))?;
         }
-        while done < rows.len() {
-            match self.write(&mut batch, marker, done).map_err(|error| self.error(&error))? {
+        while done < rows.len() && (!fails || batch.refused.is_empty()) {
+            match self.write(&mut batch, marker, done, fails).map_err(|error| self.error(&error))? {
                 Attempt::Committed(end) => done = end,
                 Attempt::Refused(part, code) => self.find_cause(&mut batch, part, code)?,
+                Attempt::Failed => {}
             }
         }
         Ok(batch.refused)
@@ -219,7 +228,7 @@ impl Transactor {
     }
 
     /// Runs one transaction, with as many rows from `start` on as it has time for.
-    fn write(&mut self, batch: &mut Batch<'_>, marker: &Marker, start: usize) -> KafkaResult<Attempt> {
+    fn write(&mut self, batch: &mut Batch<'_>, marker: &Marker, start: usize, fails: bool) -> KafkaResult<Attempt> {
         let Self { client, pace, max_age, .. } = self;
         let attempt = client.transaction(Intent::Commit, || {
             batch.placed.clear();
@@ -229,6 +238,9 @@ impl Transactor {
                 let (part, sent_at) = (end..end + count, Instant::now());
                 if let Some(code) = client.deliver(batch, part.clone())? {
                     return Ok(Attempt::Refused(part, code));
+                }
+                if fails && !batch.refused.is_empty() {
+                    return Ok(Attempt::Failed);
                 }
                 pace.record(bytes, sent_at.elapsed());
                 end = part.end;
@@ -381,4 +393,6 @@ enum Attempt {
     Committed(usize),
     /// A broker has refused a message of these rows, so the transaction can only be aborted.
     Refused(Range<usize>, RDKafkaErrorCode),
+    /// A row could not be sent, and the sink may not commit the others.
+    Failed,
 }

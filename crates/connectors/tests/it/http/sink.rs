@@ -263,3 +263,24 @@ fn only_a_deletion_may_find_nothing_and_a_listed_status_is_a_delivery() {
     assert_eq!(bodies, ["{\"delete\": 0}\n{\"index\": 1}\n{\"index\": 2}\n", "{\"index\": 2}\n"]);
     assert_eq!(job.rejected().len(), 0);
 }
+
+#[test]
+fn a_sink_that_fails_sends_nothing_after_the_refused_row() {
+    let port = Port::reserve();
+    let is_strict = Arc::new(AtomicBool::new(true));
+    let strict = Arc::clone(&is_strict);
+    let server = Server::start(
+        &port,
+        move |_, body| if strict.load(Ordering::SeqCst) && body.contains(":2}") { 422 } else { 200 },
+    );
+    let mut job = job(&port, json!({ "id": "int" }), json!({ "on_error": "fail" }));
+    job.feed(&id_lines(0..6));
+
+    let error = job.run().unwrap_err();
+    assert!(error.contains("bad record") && error.contains("422"), "{error}");
+    assert_eq!(server.accepted_ids(), [0, 1]);
+
+    is_strict.store(false, Ordering::SeqCst);
+    job.run().unwrap();
+    assert_eq!(server.accepted_ids(), [0, 1, 0, 1, 2, 3, 4, 5]);
+}

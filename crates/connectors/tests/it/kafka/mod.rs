@@ -77,6 +77,7 @@ fn source_and_sink() {
         losses::a_missing_last_message_without_an_epoch_is_a_possible_loss,
         losses::an_open_transaction_is_not_silence,
         commits::restored_commits,
+        sink::a_sink_that_fails_commits_nothing_after_the_row,
         sink::batches_shrink_to_the_limit_of_the_topic,
         sink::a_compacted_topic_holds_back_a_sink_without_a_key,
     );

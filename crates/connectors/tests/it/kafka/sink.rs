@@ -92,6 +92,25 @@ pub fn rejects_only_the_rows_that_the_broker_refuses(kafka: &Kafka) {
     assert_eq!(last_by_key(written), last_by_key(good().collect()));
 }
 
+pub fn a_sink_that_fails_commits_nothing_after_the_row(kafka: &Kafka) {
+    kafka.create_topic("failing", 1);
+    let options = json!({ "partition_column": "p", "on_error": "fail" });
+    let mut job = Job::writing(json!({ "id": "int", "p": "int" }), connector(kafka, "failing", options));
+    job.spec.checkpoints = true;
+    job.spec.durable = true;
+    job.feed("{\"id\":0,\"p\":0}\n{\"id\":1,\"p\":1}\n{\"id\":2,\"p\":0}\n");
+
+    let error = job.run().unwrap_err();
+    assert!(error.contains("bad record"), "{error}");
+    assert_eq!(consume(kafka, "failing", "%s\n"), "");
+
+    kafka.add_partitions("failing", 2);
+    job.run().unwrap();
+    let mut written = ids(&json_lines(&consume(kafka, "failing", "%s\n")));
+    written.sort_unstable();
+    assert_eq!(written, [0, 1, 2]);
+}
+
 pub fn batches_shrink_to_the_limit_of_the_topic(kafka: &Kafka) {
     for (topic, checkpoints) in [("small-exactly-once", true), ("small-at-least-once", false)] {
         kafka.create_topic_with(topic, 1, &[("max.message.bytes", "65536")]);

@@ -9,6 +9,7 @@ mod tls;
 use serde_json::{Value, json};
 use squall_test_servers::Mysql;
 
+use crate::failing;
 use crate::job::{Job, run_cases, with};
 
 /// Returns a job that writes `rows` to `table`.
@@ -41,8 +42,20 @@ fn cure(message: &str) -> &str {
     message[start..].split_once(';').unwrap().0
 }
 
+fn failing_sinks(server: &Mysql) {
+    server.sql("CREATE DATABASE failing");
+    let sink = json!({ "type": "mysql", "url": format!("mysql://root@{}/failing", server.address()) });
+    let sql = |sql: &str| server.sql(&format!("USE failing; {sql}"));
+    let database = failing::Database { sink, sql: &sql, widen: "MODIFY n bigint" };
+    run_cases!(&database;
+        failing::a_sink_that_fails_continues_with_its_row,
+        failing::a_refusal_in_the_marker_is_tried_again,
+    );
+}
+
 fn run_all(server: &Mysql) {
     run_cases!(server;
+        failing_sinks,
         sink::a_frozen_writer_does_not_keep_its_locks,
         sink::every_type_arrives_unchanged,
         sink::names_and_values_are_never_read_as_sql,

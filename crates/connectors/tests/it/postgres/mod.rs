@@ -10,6 +10,7 @@ mod tls;
 use serde_json::{Value, json};
 use squall_test_servers::Postgres;
 
+use crate::failing;
 use crate::job::{Job, run_cases, with};
 
 /// Returns a job that writes `rows` to `table`.
@@ -17,6 +18,15 @@ fn writer(server: &Postgres, table: &str, fields: Value, more: Value, rows: &[Va
     let job = Job::writing(fields, with(json!({ "type": "postgres", "url": server.url(), "table": table }), more));
     job.feed(&rows.iter().map(|row| format!("{row}\n")).collect::<String>());
     job
+}
+
+fn failing_sinks(server: &Postgres) {
+    let sink = json!({ "type": "postgres", "url": server.url() });
+    let database = failing::Database { sink, sql: &|sql| server.psql(sql), widen: "ALTER n TYPE bigint" };
+    run_cases!(&database;
+        failing::a_sink_that_fails_continues_with_its_row,
+        failing::a_refusal_in_the_marker_is_tried_again,
+    );
 }
 
 #[test]
@@ -55,6 +65,7 @@ fn changing_tables_and_routing() {
         changes::a_wild_date_is_rejected_but_a_new_day_waits_for_its_partition,
         changes::staged_values_follow_a_renamed_column,
         changes::staged_values_of_a_dropped_column_wait_for_a_place,
+        failing_sinks,
         sink::a_frozen_writer_does_not_keep_its_locks,
         sink::nested_arrays_and_the_last_day_arrive_unchanged,
         routing::sinks_and_tables_work_through_a_transaction_pooler,

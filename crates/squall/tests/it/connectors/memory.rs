@@ -191,6 +191,8 @@ pub enum Mode {
     Down,
     /// Commits do not return.
     Frozen,
+    /// Commits write nothing if they have a refused row.
+    Strict,
     Fatal,
     Panic,
 }
@@ -296,7 +298,8 @@ impl Sink for Inserter {
         loop {
             let mode = self.table.state().mode;
             match mode {
-                Mode::Up => break,
+                Mode::Strict if !bad.is_empty() => return Err(SinkError::stopped_at_row()),
+                Mode::Up | Mode::Strict => break,
                 Mode::Down => return Err(SinkError::retry("connection refused")),
                 Mode::Frozen => tokio::time::sleep(Duration::from_millis(20)).await,
                 Mode::Fatal => return Err(SinkError::fatal("no such table")),

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::testing::{CompleteOptions, complete_topology};
-use squall::{Batching, OnError, REJECTED, Runner, SourceSettings, Timestamp, TopologyBuilder, Value};
+use squall::{
+    Batching, Checkpoints, DEFER_SETTING, OnError, REJECTED, Runner, SourceSettings, Timestamp, TopologyBuilder, Value,
+};
+use squall_runtime::MonitorExt as _;
 
 use super::memory::*;
 use super::sources::run_locally;
@@ -149,6 +152,46 @@ fn a_refused_row_is_skipped_or_ends_the_run() {
         } else {
             assert!(done.fatal().unwrap().contains("cannot be encoded") && !topic.is_committed());
         }
+    }
+}
+
+/// Returns a topology with a sink that fails, and takes one row in each batch.
+fn failing(topic: &Topic, table: &Table, defers: bool) -> TopologyBuilder {
+    table.state().batching = Batching::new(1, 1 << 20, Duration::from_secs(1));
+    let mut topology = reading(topic, SourceSettings::default().rate(10.0));
+    topology.sink("out", OnError::Fail, table.sink()).global("in").config(DEFER_SETTING, defers);
+    if defers {
+        topology.checkpoints(Checkpoints::new(Duration::from_secs(60)));
+    }
+    topology
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_has_stopped_at_a_row_continues_once_the_target_takes_it() {
+    let (topic, table) = (Topic::of((0..3).map(row)), Table::new(Mode::Strict));
+    table.state().refused = Some((-1, 0));
+    let slot = start(failing(&topic, &table, false), &simulated()).await;
+    pass_seconds(60).await;
+
+    let problem = || slot.monitor().statuses().swap_remove(1).report;
+    assert!(problem().is_some_and(|it| it.fatal && it.cause.contains("violates a constraint")), "{:?}", problem());
+    assert!(table.numbers().is_empty() && !topic.is_committed());
+
+    table.state().refused = None;
+    pass_seconds(5).await;
+    assert_eq!((problem(), table.numbers()), (None, up_to(3)));
+    assert_books(&finish(slot).await.0, 3, 0);
+}
+
+#[test]
+fn a_deferred_sink_that_fails_writes_no_later_batch() {
+    for (mode, refused) in [(Mode::Up, (1, -1)), (Mode::Up, (-1, 1)), (Mode::Strict, (-1, 1))] {
+        let (topic, table) = (Topic::of((0..30).map(row)), Table::new(mode));
+        table.state().refused = Some(refused);
+
+        let done = complete_topology(failing(&topic, &table, true), CompleteOptions::new()).unwrap();
+        assert!(done.fatal().unwrap().contains("bad record"), "{mode:?}");
+        assert!(!table.numbers().contains(&29), "{mode:?}: {:?}", table.numbers());
     }
 }
 
