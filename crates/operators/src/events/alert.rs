@@ -104,6 +104,9 @@ impl AlertOptions {
         let labels = self.labels.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
         Ok(Alert {
             reads_previous: all.any(|expr| reads_earlier_rows(expr, width)),
+            width,
+            has_event_time: input.schema.event_time.is_some(),
+            default_message: self.when.clone().unwrap_or_default(),
             deleted: input.schema.columns.iter().position(|column| column.name == crate::DELETED),
             when,
             clear,
@@ -140,7 +143,12 @@ struct Alert {
     when: Option<Expr>,
     clear: Option<Expr>,
     message: Vec<(String, Option<Expr>)>,
+    /// Replaces `message` if the row is unknown.
+    default_message: String,
     reads_previous: bool,
+    /// The number of input columns.
+    width: usize,
+    has_event_time: bool,
     /// The column that says that an updating result no longer has the row.
     deleted: Option<usize>,
     fire_after: i64,
@@ -156,6 +164,8 @@ pub(super) struct State {
     /// The time of the key's first row, and its number of rows. They repeat after a rollback, so ids come from them.
     origin: i64,
     rows: u64,
+    /// The last row, if a condition or the message reads it. While `since` is set, it is always there, and the values
+    /// that last satisfied the condition follow it.
     previous: Vec<Value>,
     /// The time since which the condition that changes the state has held: `when` if resolved, `clear` if firing.
     since: Option<i64>,
@@ -214,6 +224,39 @@ impl Alert {
         }
     }
 
+    /// Returns the time for which the condition must hold to change the state.
+    fn duration(&self, state: &State) -> i64 {
+        if state.firing.is_some() { self.keep_firing_for } else { self.fire_after }
+    }
+
+    /// Fires or resolves the alert, because its condition has held for long enough.
+    fn change(&self, state: &mut State, message: Option<String>, at: i64, step: &mut Step<'_>) {
+        state.since = None;
+        if state.firing.is_some() {
+            resolve(&mut state.firing, CONDITION, at, step);
+        } else {
+            let message = message.unwrap_or_else(|| self.default_message.clone());
+            state.firing = Some(self.fire(CONDITION, (state.origin, state.rows), message, at, step));
+        }
+    }
+
+    /// Updates [`State::previous`] after a row. `satisfying` has the values that the condition has read, if it holds.
+    fn remember(&self, state: &mut State, row: &[Value], satisfying: Option<&[Value]>) {
+        if state.since.is_none() {
+            state.previous.clear();
+            if self.reads_previous {
+                state.previous.extend_from_slice(row);
+            }
+            return;
+        }
+
+        state.previous.splice(..self.width.min(state.previous.len()), row.iter().cloned());
+        if let Some(values) = satisfying {
+            state.previous.truncate(self.width);
+            state.previous.extend_from_slice(values);
+        }
+    }
+
     /// Renders the message. An expression that fails must not suppress the alert, so its error becomes the text.
     fn render(&self, row: &[Value]) -> String {
         let mut message = String::new();
@@ -243,7 +286,7 @@ impl Logic for Alert {
         }
         if self.reads_previous {
             step.scratch.clear();
-            step.scratch.extend(row.iter().chain(&state.previous).cloned());
+            step.scratch.extend(row.iter().chain(state.previous.iter().take(self.width)).cloned());
             step.scratch.resize(2 * row.len(), Value::Null);
         }
         let values = if self.reads_previous { step.scratch.as_slice() } else { row };
@@ -254,25 +297,21 @@ impl Logic for Alert {
         }
         state.rows += 1;
         match supports_change {
-            Some(true) => {
-                let needed = if is_firing { self.keep_firing_for } else { self.fire_after };
-                if time - *state.since.get_or_insert(time) >= needed {
-                    state.since = None;
-                    if is_firing {
-                        resolve(&mut state.firing, CONDITION, time, step);
-                    } else {
-                        let message = self.render(values);
-                        state.firing = Some(self.fire(CONDITION, (state.origin, state.rows), message, time, step));
-                    }
-                }
-            }
+            Some(true) => state.since = state.since.or(Some(time)),
             Some(false) => state.since = None,
             None => {}
         }
-        state.previous.clear();
-        if self.reads_previous {
-            state.previous.extend_from_slice(row);
+
+        let satisfying = (supports_change == Some(true)).then_some(values);
+        let is_complete = satisfying.is_some() && state.since.is_some_and(|since| time - since >= self.duration(state));
+        if is_complete {
+            let message = (!is_firing).then(|| self.render(values));
+            self.change(state, message, time, step);
+            self.remember(state, row, None);
+        } else {
+            self.remember(state, row, satisfying);
         }
+
         if self.silence.is_none() {
             // An update may have removed `no_data` while an episode was open.
             resolve(&mut state.silent, NO_DATA, time, step);
@@ -300,6 +339,37 @@ impl Logic for Alert {
             resolve(&mut state.firing, CONDITION, at, step);
             resolve(&mut state.silent, NO_DATA, at, step);
             *state = State::default();
+        }
+    }
+
+    fn longest_duration(&self) -> Option<i64> {
+        Some(self.fire_after.max(self.keep_firing_for)).filter(|longest| *longest > 0)
+    }
+
+    fn completion(&self, state: &State, last: i64) -> Option<i64> {
+        // A row with an event time is a reading, and the next one may show that the condition has ended in between.
+        // While readings arrive, only a reading completes the duration.
+        let since = state.since?;
+        let from = if self.has_event_time { last } else { since };
+        Some(from.saturating_add(self.duration(state)))
+    }
+
+    fn complete(&self, state: &mut State, at: i64, step: &mut Step<'_>) {
+        let mut values = state.previous.split_off(self.width.min(state.previous.len()));
+        if !self.reads_previous {
+            state.previous.clear();
+        }
+        // Restored state may have no values.
+        if values.is_empty() {
+            return self.change(state, None, at, step);
+        }
+
+        // An update may have changed the conditions since the row.
+        values.resize(2 * self.width, Value::Null);
+        if matches!(self.supports_change(state.firing.is_some(), &values), Ok(Some(true))) {
+            self.change(state, Some(self.render(&values)), at, step);
+        } else {
+            state.since = None;
         }
     }
 

@@ -81,6 +81,24 @@ pub(crate) trait Logic: Send + Sync + 'static {
         let _ = (state, time, step);
     }
 
+    /// Returns the longest time for which a key can wait for [`complete`](Self::complete), or `None` if none ever does.
+    fn longest_duration(&self) -> Option<i64> {
+        None
+    }
+
+    /// Returns the time after which [`complete`](Self::complete) is due. `last` is the time of the key's last row.
+    ///
+    /// Unlike a deadline, this always uses the rows' clock. The end of input does not advance that beyond the newest row.
+    fn completion(&self, state: &Self::State, last: i64) -> Option<i64> {
+        let _ = (state, last);
+        None
+    }
+
+    /// Handles a duration that has passed at `at` without another row. No completion may be due afterwards.
+    fn complete(&self, state: &mut Self::State, at: i64, step: &mut Step<'_>) {
+        let _ = (state, at, step);
+    }
+
     /// Writes the rows that opened the key's current episodes. They rebuild the alert list, and are not emitted.
     fn open_episodes(&self, state: &Self::State, step: &mut Step<'_>) {
         let _ = (state, step);
@@ -142,8 +160,9 @@ pub(crate) fn operator<L: Logic>(
     let columns: Vec<_> =
         input.schema.columns.iter().map(|it| format!("{}:{}", it.name, it.data_type.base())).collect();
     let state_version = layout_version(&format!("{layout} of {} by {key:?} at {time:?}", columns.join(", ")));
-    // Silence in recorded data ends at the newest row of any key, which only a single task knows.
-    let is_single_task = key.is_empty() || (silence.is_some() && !wall_clock);
+    // Time in recorded data ends at the newest row of any key, which only a single task knows.
+    let has_recorded_durations = logic.longest_duration().is_some() && time.is_some() && !input.is_live;
+    let is_single_task = key.is_empty() || (silence.is_some() && !wall_clock) || has_recorded_durations;
     let fixed_for = silence.filter(|_| wall_clock).map(|it| (it.grace / FIXED_SHARE).as_micros() as i64);
     let plan =
         Plan { logic, input: names(input.schema), output: names(&output), key, time, silence, wall_clock, fixed_for };
@@ -188,6 +207,8 @@ struct Plan<L> {
 
 /// The span of event time for which rows may wait beyond `max_delay`.
 const REACH: i64 = 4_000_000;
+/// After a task starts, its sources get up to this long to deliver the rows that end a condition on the wall clock.
+const CATCH_UP: i64 = 10_000_000;
 /// A key group keeps up to this many entries that only hold the time of their key's last row.
 const EMPTY_ENTRIES: i64 = 16;
 
@@ -226,6 +247,8 @@ struct Task {
     counter: Counter,
     /// The earliest time at which a wall-clock deadline can expire.
     not_before: i64,
+    /// The earliest time at which a duration on the wall clock can complete.
+    completes_from: i64,
     /// The delay of the wall-clock deadlines that forget a key.
     postponement: Postponement,
     /// The fixed deadline of the current key.
@@ -265,8 +288,8 @@ struct OrderedBolt<L: Logic> {
     key: Vec<Value>,
     due: DueRows,
     alerts: Option<AlertList>,
-    /// Whether `alerts` has the episodes of the state that the task started with.
-    has_listed: bool,
+    /// Whether the task has [reviewed](Self::review_state) the state that it started with.
+    has_reviewed: bool,
     /// Set until the first barrier, if the bolt keeps its state through a rebuild.
     rebuild: Option<Rebuild>,
 }
@@ -419,16 +442,28 @@ impl<L: Logic> OrderedBolt<L> {
         out.request_checkpoint(Duration::from_micros(delay.unsigned_abs()));
     }
 
-    /// Fills the alert list from the state. `open` cannot, because restored or migrated state arrives after it.
-    fn list_open_episodes(&mut self, out: &mut Collector<'_>) -> Stored {
+    /// Fills the alert list from the state, and sets the timers of durations that another version has begun. `open`
+    /// cannot, because restored or migrated state arrives after it.
+    fn review_state(&mut self, out: &mut Collector<'_>) -> Stored {
         let Some(list) = &self.alerts else { return Ok(()) };
         let (plan, task) = (&*self.plan, &mut self.task);
-        self.handles.state.for_each(out, |_, key, entry| {
+        let mut without_timer = Vec::new();
+        self.handles.state.for_each(out, |group, key, entry| {
             plan.logic.open_episodes(&entry.state, &mut task.step(key));
             task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
             task.output.clear();
+
+            if plan.lacks_completion_timer(entry, task) {
+                without_timer.push((group, key.to_vec()));
+            }
         })?;
         list.complete();
+
+        for (group, key) in without_timer {
+            out.set_key_group(group);
+            self.key = key;
+            self.update(out, |_, _, _, _| {})?;
+        }
         Ok(())
     }
 }
@@ -475,6 +510,7 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
             name: context.component().to_string(),
             counter: context.counter(L::COUNTER),
             not_before: plan.silence.map_or(i64::MIN, |it| (context.now() + it.grace).micros()),
+            completes_from: context.now().micros() + plan.logic.longest_duration().unwrap_or(0).min(CATCH_UP),
             ..Task::default()
         };
 
@@ -486,7 +522,7 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
             key: Vec::new(),
             due: DueRows::default(),
             alerts: L::LISTS_ALERTS.then(|| AlertList::new(context, plan.output.clone())),
-            has_listed: false,
+            has_reviewed: false,
             rebuild: Rebuild::of(context),
             plan,
         })
@@ -521,7 +557,7 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
         let timers = self.handles.timers;
         let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timers[clock].key(timer)?)));
         let watermark = watermark(out);
-        if watermark == i64::MAX && self.plan.silence.is_some() && !self.plan.wall_clock && self.task.end.is_none() {
+        if watermark == i64::MAX && self.plan.stops_at_newest_row() && self.task.end.is_none() {
             self.task.end = self.newest_time(out)?;
         }
         // The key of a timer may have queued rows, which must come before its deadlines.
@@ -552,8 +588,8 @@ impl<L: Logic> Builtin for OrderedBolt<L> {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        if !std::mem::replace(&mut self.has_listed, true) {
-            self.list_open_episodes(out)?;
+        if !std::mem::replace(&mut self.has_reviewed, true) {
+            self.review_state(out)?;
         }
         if self.rebuild.is_some() && out.is_at_barrier() {
             self.end_rebuild(out)?;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::json;
-use squall::Value;
-use squall::testing::{Completed, Mock};
+use squall::testing::{CompleteOptions, Completed, Mock, complete_topology, complete_with_updates};
+use squall::{Checkpoints, TopologyBuilder, Value};
 use squall_operators::AlertOptions;
 
 use crate::common::{Pipeline, event, options, refusal, rejected, rows, second};
@@ -52,10 +52,107 @@ fn both_conditions_must_hold_for_their_durations() {
 }
 
 #[test]
-fn a_silent_key_does_not_complete_its_duration_and_null_changes_nothing() {
+fn null_changes_nothing() {
     let rule = json!({ "key": ["k"], "when": "nullif(n, 7) = 1", "for": "20s" });
-    assert_eq!(changes(&run(rule.clone(), true, readings(&[1, 1]).watermark(second(3_600)))), [""; 0]);
     assert_eq!(changes(&run(rule, true, readings(&[1, 7, 7, 1, 7, 0]))), episode(30, 50));
+}
+
+#[test]
+fn event_time_completes_a_duration_after_the_last_row() {
+    let rule = json!({
+        "key": ["k"], "when": "n > 0", "for": "20s", "keep_firing_for": "30s", "message": "{{ previous.n }} to {{ n }}",
+    });
+    let live_silence =
+        json!({ "key": ["k"], "when": "n > 0", "for": "20s", "keep_firing_for": "30s", "no_data": "1h" });
+
+    for (rule, is_live) in [(&rule, true), (&rule, false), (&live_silence, true)] {
+        for has_watermarks in [false, true] {
+            let mut input = readings(&[1, 2]);
+            for (row, at) in [(event("x", 0, 100), 100), (event("y", 0, 200), 200)] {
+                if has_watermarks {
+                    input = input.watermark(second(at)).wait(Duration::from_secs(1));
+                }
+                input = input.row(row);
+            }
+            if has_watermarks || is_live {
+                input = input.watermark(second(200)).wait(Duration::from_secs(1));
+            }
+
+            let done = run(rule.clone(), is_live, input);
+            assert_eq!(changes(&done), episode(30, 130), "{rule} {is_live} {has_watermarks}");
+            assert!(rule["message"].is_null() || rows(&done, "q")[0][7] == "1 to 2".into());
+        }
+    }
+}
+
+#[test]
+fn silence_that_ends_the_input_or_raises_no_data_completes_no_duration() {
+    let rule = json!({ "key": ["k"], "when": "n = 1", "for": "20s" });
+    for is_live in [false, true] {
+        assert_eq!(changes(&run(rule.clone(), is_live, readings(&[1, 1]))), [""; 0]);
+    }
+
+    let rule = json!({ "key": ["k"], "when": "n = 1", "for": "20s", "no_data": "15s" });
+    let input = Mock::rows([event("x", 1, 0), event("y", 0, 100)]);
+    assert_eq!(changes(&run(rule, false, input)), ["x firing@15 no_data"]);
+}
+
+/// Returns a topology whose alert reads rows without an event time.
+fn on_the_clock(rule: serde_json::Value) -> TopologyBuilder {
+    let pipeline = Pipeline::new(1, 1).query("plain", "SELECT k, n FROM a");
+    pipeline.operator("plain", &options::<AlertOptions>(rule), true).builder
+}
+
+/// Returns options whose clock starts at 0, with rows that are followed by these seconds of silence.
+fn paced(input: &[(i64, u64)]) -> CompleteOptions {
+    let mock = input
+        .iter()
+        .fold(Mock::new(), |mock, (n, pause)| mock.row(event("x", *n, 0)).wait(Duration::from_secs(*pause)));
+    CompleteOptions::new().mock("a", mock).mock("b", Mock::new()).epoch(second(0))
+}
+
+#[test]
+fn the_clock_completes_a_duration_without_another_row() {
+    let rule =
+        json!({ "key": ["k"], "when": "n = 0", "for": "5s", "keep_firing_for": "3s", "message": "{{ k }}: {{ n }}" });
+    let input = paced(&[(0, 4), (1, 6), (0, 2), (0, 18), (1, 20)]);
+    let done = complete_topology(on_the_clock(rule.clone()), input).unwrap();
+    assert_eq!(changes(&done), episode(15, 33));
+    assert_eq!(rows(&done, "q")[0][7], "x: 0".into());
+
+    // The row must leave at its time, and not when the input ends.
+    for (pause, expected) in [(4, 0), (6, 1)] {
+        assert_eq!(
+            changes(&complete_topology(on_the_clock(rule.clone()), paced(&[(0, pause)])).unwrap()).len(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_duration_on_the_clock_continues_after_a_crash() {
+    let mut topology = on_the_clock(json!({ "key": ["k"], "when": "n = 0", "for": "30s", "message": "{{ n }}" }));
+    topology.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+
+    let done = complete_topology(topology, paced(&[(0, 40)]).crash_at(Duration::from_secs(10))).unwrap();
+    assert_eq!((done.rollbacks(), changes(&done)), (1, vec!["x firing@30 condition".to_owned()]));
+    assert_eq!(rows(&done, "q")[0][7], "0".into());
+}
+
+#[test]
+fn an_update_applies_to_a_duration_that_has_begun() {
+    let version = |when: &str, duration: &str| {
+        let mut topology = on_the_clock(json!({ "key": ["k"], "when": when, "for": duration }));
+        topology.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+        topology
+    };
+
+    for (next, expected) in [(version("n = 0", "20s"), &["x firing@20 condition"][..]), (version("n = 1", "20s"), &[])]
+    {
+        let input = paced(&[(0, 40)]).crash_at(Duration::from_secs(5));
+        let done = complete_with_updates(version("n = 0", "1h"), [next], input).unwrap();
+        assert_eq!(changes(&done), expected);
+    }
 }
 
 #[test]
