@@ -7,6 +7,7 @@ use squall::{
     BoltContext, Collector, DataType, Declarer, KeyGroup, OnError, Result, StreamHandle, Token, Tuple, Value,
     ValueState,
 };
+use squall_component::api::BoltContextExt as _;
 use squall_sql::Functions;
 use squall_sql::physical::BatchCalls;
 use squall_types::Behind;
@@ -32,6 +33,17 @@ pub trait BatchCaller: Send + 'static {
     /// # Errors
     /// An error fails all input rows of the batch. They are replayed, or the topology returns to its last checkpoint.
     fn call(&mut self, rows: &[Vec<Value>]) -> Result<Vec<Result<Value, String>>>;
+
+    /// Returns the number of rows on which a call works at once, for example as concurrent requests. While rows are waiting,
+    /// a call gets several times as many.
+    fn rows_at_once(&self) -> usize {
+        1
+    }
+}
+
+/// Lowers a limit on the rows of a batch to a multiple of `rows_at_once`, so that the last calls leave no worker idle.
+pub fn whole_waves(limit: usize, rows_at_once: usize) -> usize {
+    if limit > rows_at_once { limit - limit % rows_at_once.max(1) } else { limit }
 }
 
 impl<F> BatchCaller for F
@@ -70,6 +82,7 @@ pub struct BatchFunction {
     args: Vec<DataType>,
     result: DataType,
     open: Arc<Open>,
+    pub(crate) divides_batches: bool,
 }
 
 impl BatchFunction {
@@ -83,7 +96,14 @@ impl BatchFunction {
         open: impl Fn(&mut BoltContext<'_>) -> Result<C> + Send + Sync + 'static,
     ) -> Self {
         let open: Arc<Open> = Arc::new(move |context| Ok(Box::new(open(context)?)));
-        Self { name: name.to_lowercase(), args: args.to_vec(), result, open }
+        Self { name: name.to_lowercase(), args: args.to_vec(), result, open, divides_batches: false }
+    }
+
+    /// Declares that one executor uses the query's whole parallelism, by dividing each batch among workers of its own. Rows
+    /// are then never [spread](crate::QueryOptions::spreads_rows), and keep their order.
+    #[must_use]
+    pub fn dividing_batches(self) -> Self {
+        Self { divides_batches: true, ..self }
     }
 
     /// Returns the name in lower case.
@@ -118,6 +138,7 @@ pub(crate) struct CallBolt {
     /// After a `GROUP BY` whose changes are read: their stream, and each key's last result.
     changes: Option<(StreamHandle, ValueState<Vec<Value>>)>,
     waiting: Vec<Waiting>,
+    max_rows: usize,
     bytes: usize,
 }
 
@@ -203,21 +224,25 @@ impl Builtin for CallBolt {
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
         let transformer = Transformer::open(&spec.setup, context)?;
         let functions = spec.shape.clone();
-        let callers = functions.iter().map(|function| (function.open)(context)).collect::<Result<_>>()?;
+        let callers = functions.iter().map(|function| (function.open)(context)).collect::<Result<Vec<_>>>()?;
+
+        let rows_at_once = callers.iter().map(|caller| caller.rows_at_once()).max().unwrap_or(1);
+        context.hints().rows_at_once = Some(rows_at_once);
+        let max_rows = whole_waves(MAX_ROWS, rows_at_once);
 
         let mut changes = None;
         if spec.setup.node.has_change_stream {
             changes = Some((context.stream(CHANGES)?, context.value_state("results")?.compact()));
         }
 
-        Ok(Self { transformer, functions, callers, changes, waiting: Vec::new(), bytes: 0 })
+        Ok(Self { transformer, functions, callers, changes, waiting: Vec::new(), max_rows, bytes: 0 })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let values = tuple.values()[..self.transformer.input().len()].to_vec();
         self.bytes += size_of_val(values.as_slice()) + values.iter().map(Value::payload_bytes).sum::<usize>();
         self.waiting.push(Waiting { values, token: out.keep(), behind: out.take_behind(), group: out.key_group() });
-        if self.waiting.len() < MAX_ROWS && self.bytes < MAX_BYTES { Ok(()) } else { self.flush(out) }
+        if self.waiting.len() < self.max_rows && self.bytes < MAX_BYTES { Ok(()) } else { self.flush(out) }
     }
 
     /// After an error, the rows' tokens are dropped, which fails them.

@@ -71,6 +71,7 @@ impl OperatorOptions for DedupeOptions {
             is_single_task: false,
             drops_late_rows: time.is_some(),
             is_blocking: false,
+            can_spread: false,
             state_version: Some(layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")))),
             add_bolt: Arc::new(move |builder, id, on_error| {
                 let reach = plan.reach();

@@ -98,7 +98,7 @@ mod values;
 mod volatile;
 mod window;
 
-pub use call::{BatchCaller, BatchFunction};
+pub use call::{BatchCaller, BatchFunction, whole_waves};
 pub use changes::{BEFORE, CHANGES, DELETED, Delivery, OP, WEIGHT, add_delivery};
 pub use changes::{ChangesOptions, UpsertTable, add_upsert_router, add_upserts};
 pub use clock::StoppedClock;

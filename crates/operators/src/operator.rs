@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use squall::{Bolt, BoltDeclarer, Collector, Declarer, OnError, Result, TopologyBuilder, Tuple, Value};
 use squall_sql::{Environment, StreamSchema};
 
-use crate::topology::{can_chain_to, check_fields, size};
+use crate::topology::{can_chain_to, check_fields, size, spreads_rows};
 use crate::values::Values;
 use crate::{Added, Pinned, QueryOptions};
 
@@ -120,6 +120,8 @@ pub struct Operator {
     pub(crate) drops_late_rows: bool,
     /// Whether the bolt has a thread of its own, and so cannot be chained to its input.
     pub(crate) is_blocking: bool,
+    /// Whether a bolt without a key or state gains from getting one sender's rows in several tasks.
+    pub(crate) can_spread: bool,
     /// The version of the keyed state, or `None` if the operator has no state.
     pub(crate) state_version: Option<u32>,
     pub(crate) add_bolt: Arc<AddBolt>,
@@ -143,12 +145,20 @@ impl Operator {
             is_single_task: false,
             drops_late_rows: false,
             is_blocking: true,
+            can_spread: true,
             state_version,
             add_bolt: Arc::new(move |builder, id, on_error| {
                 let make = make.clone();
                 builder.bolt(id, move || make(on_error)).blocking()
             }),
         }
+    }
+
+    /// Declares that one task uses the bolt's whole parallelism, by dividing each batch among workers of its own. Rows are
+    /// then never [spread](QueryOptions::spreads_rows), and keep their order.
+    #[must_use]
+    pub fn dividing_batches(self) -> Self {
+        Self { can_spread: false, ..self }
     }
 
     /// Sets the interval at which the bolt's [`tick`](Bolt::tick) is called.
@@ -213,8 +223,15 @@ pub fn add_operator(
     let (parallelism, tasks) = if operator.is_single_task { (1, 1) } else { size(builder, &inputs, Some(settings)) };
     if operator.state_version.is_none() && operator.key.is_empty() {
         let is_chained = !operator.is_blocking && can_chain_to(builder, &inputs, parallelism);
-        let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
-        subscribe_in_order(bolt, &inputs, is_chained);
+        let is_spread = operator.can_spread && spreads_rows(builder, &inputs, settings);
+        let mut bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
+        if is_spread {
+            for (from, stream) in &inputs {
+                bolt = bolt.shuffle((from.as_str(), stream.as_str())).unchained();
+            }
+        } else {
+            subscribe_in_order(bolt, &inputs, is_chained);
+        }
         return Ok(Added::new(builder, vec![id.to_owned()]));
     }
     let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();

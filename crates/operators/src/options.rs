@@ -19,6 +19,10 @@ pub struct QueryOptions {
     pub parallelism: Option<u32>,
     /// The number of tasks of the same bolts. Defaults to that of the input, and is at least the parallelism.
     pub tasks: Option<u32>,
+    /// For a model, a blocking operator or a query with a [`BatchFunction`], if it has no key: whether each row goes to the
+    /// least busy task. That uses all executors, but loses the order of the rows. Defaults to whether `parallelism` exceeds
+    /// that of the input.
+    pub spreads_rows: Option<bool>,
     /// The action for a row that causes an error.
     pub on_error: OnError,
     /// The time after its last use at which `GROUP BY`, `DISTINCT` or a Top N forgets a key, and a join a row. It applies

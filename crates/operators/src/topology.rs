@@ -100,6 +100,7 @@ impl Instance<'_> {
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = has_calls || setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
+        let is_spread = self.spreads_calls(builder, node);
 
         let mut bolt = self.add_bolt(builder, index, setup).parallelism(parallelism).tasks(tasks);
         if is_blocking {
@@ -112,6 +113,7 @@ impl Instance<'_> {
                 let stream = (component.as_str(), stream.as_str());
                 bolt = match input.node().filter(|_| input.shuffle != Shuffle::None) {
                     Some(from) => bolt.fields(stream, &self.plan.nodes[from].fields[..node.keys]),
+                    None if is_spread => bolt.shuffle(stream),
                     None if is_chained => bolt.local_or_shuffle(stream),
                     None => bolt.custom(stream, Pinned::default),
                 };
@@ -120,6 +122,21 @@ impl Instance<'_> {
                 }
             }
         }
+    }
+
+    /// Returns `true` if a node calls functions, and its rows may go to any of its tasks.
+    fn spreads_calls(&self, builder: &TopologyBuilder, node: &PhysicalNode) -> bool {
+        let Operator::Call(names) = &node.operator else { return false };
+        let is_plain =
+            self.plan.nodes.iter().all(|node| node.keys == 0 && !node.input.is_retract() && !node.input.is_upsert());
+        let is_divided = names.iter().filter_map(|name| self.function(name)).any(|function| function.divides_batches);
+
+        let mut inputs = Vec::new();
+        for node in &self.plan.nodes {
+            let streams = node.inputs.iter().filter(|input| input.node().is_none());
+            inputs.extend(streams.flat_map(|input| self.streams(node, input)));
+        }
+        is_plain && !is_divided && spreads_rows(builder, &inputs, self.options)
     }
 
     /// Returns the components and streams behind an input of a node.
@@ -294,6 +311,12 @@ pub(crate) fn can_chain_to(builder: &TopologyBuilder, inputs: &[(String, String)
     let [(input, _)] = inputs else { return false };
     find(builder, input)
         .is_some_and(|it| it.parallelism == parallelism && (it.kind == Kind::Spout || it.execution == Execution::Sync))
+}
+
+/// Resolves [`QueryOptions::spreads_rows`] for a bolt with these inputs.
+pub(crate) fn spreads_rows(builder: &TopologyBuilder, inputs: &[(String, String)], options: &QueryOptions) -> bool {
+    let (inherited, _) = size(builder, inputs, None);
+    options.spreads_rows.unwrap_or_else(|| options.parallelism.is_some_and(|parallelism| parallelism > inherited))
 }
 
 /// Returns the number of executors and tasks: those in `options`, or else those of the largest input.

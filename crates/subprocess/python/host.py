@@ -173,8 +173,9 @@ class Bolt:
         self.decoders = [(name, decode) for name, kind in spec["input"] if (decode := decoder(kind))]
         self.output = Output(spec["output"])
         self.allows_classes = spec["classes"]
-        # Replying well before the timeout shows that a slow function is not hung.
-        self.budget = min(1.0, spec["timeout"] / 10)
+        # Replying well before the timeout shows that a slow function is not hung. Each reply waits for the slowest of
+        # the last calls, so frequent replies would leave the other workers idle.
+        self.budget = min(3.0, spec["timeout"] / 10)
         self.concurrency = spec["concurrency"]
         # Whether the current request holds rows after transient errors.
         self.holds = True
@@ -552,7 +553,8 @@ def main() -> None:
     try:
         target = load_target(os.fsdecode(spec["script"]), spec["source"], spec["function"])
         component = Source(spec, target) if spec["mode"] == "source" else Bolt(spec, target)
-        channel.send([])
+        # The reply says whether this process overlaps the calls for several rows.
+        channel.send([isinstance(component, Bolt) and component.is_async and spec["mode"] == "rows"])
         if isinstance(component, Source):
             component.serve(channel)
         else:

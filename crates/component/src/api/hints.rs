@@ -19,6 +19,9 @@ pub struct Hints {
     /// If set, an idle lane flushes the bolt at most every 10 ms, so that it combines more rows. This applies only under
     /// checkpoints, and never to the flush at a barrier.
     pub spacing: Option<FlushSpacing>,
+    /// Set by a blocking bolt that collects rows and processes them when it is flushed: the number that it can process at
+    /// once. Its lane then hands it all waiting rows before a flush, even those behind a watermark.
+    pub rows_at_once: Option<usize>,
     /// Whether the bolt's processing-time timers wait while the topology is inactive, so that it emits nothing then.
     pub pauses_timers: bool,
     /// After a restore, this is called for every key group of the component that has in-memory tables, including the

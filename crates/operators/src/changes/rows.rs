@@ -98,6 +98,7 @@ impl OperatorOptions for ChangesOptions {
             output: StreamSchema::new(output),
             drops_late_rows: false,
             is_blocking: false,
+            can_spread: false,
             state_version: Some(layout_version(&layout)),
             add_bolt: Arc::new(move |builder, id, on_error| {
                 builtin::add::<ChangesBolt>(builder, id, (fields.clone(), on_error))

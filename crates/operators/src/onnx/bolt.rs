@@ -40,6 +40,7 @@ pub(super) fn plan(options: &OnnxOptions, input: &OperatorInput<'_>) -> Result<O
         is_single_task: false,
         drops_late_rows: false,
         is_blocking: false,
+        can_spread: true,
         state_version: None,
         add_bolt: Arc::new(move |builder, id, on_error| {
             builtin::add::<OnnxBolt>(builder, id, (Arc::clone(&plan), on_error))

@@ -174,6 +174,7 @@ pub(crate) fn operator<L: Logic>(
         is_single_task,
         drops_late_rows: time.is_some(),
         is_blocking: false,
+        can_spread: false,
         state_version: Some(state_version),
         add_bolt: Arc::new(move |builder, id, on_error| add_bolt(builder, id, on_error, Arc::clone(&plan))),
     }

@@ -24,9 +24,16 @@ fn input(data: &[(i64, Value)]) -> Mock {
     Mock::rows(data.iter().zip(0..).map(row))
 }
 
+/// Returns a pipeline whose rows keep their order, although its operator has more tasks than its input.
+fn in_order() -> Pipeline {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.spreads_rows = Some(false);
+    pipeline
+}
+
 /// Runs the bolt over rows with the columns `n` and `x`.
 fn run(settings: serde_json::Value, data: &[(i64, Value)]) -> Completed {
-    Pipeline::new(1, 1).operator("a", &options::<OnnxOptions>(settings), true).run(input(data), Mock::new())
+    in_order().operator("a", &options::<OnnxOptions>(settings), true).run(input(data), Mock::new())
 }
 
 fn column(done: &Completed, index: usize) -> Vec<Value> {
@@ -49,8 +56,7 @@ fn assert_equal_to_onnxruntime(results: &serde_json::Value, models: &[&str]) {
         let expected: BTreeMap<String, Vec<serde_json::Value>> =
             serde_json::from_value(results[model].clone()).expect("the results of the model");
         let outputs: BTreeMap<_, _> = expected.keys().enumerate().map(|(at, name)| (format!("y{at}"), name)).collect();
-        let pipeline =
-            Pipeline::new(1, 1).operator("a", &options::<OnnxOptions>(settings(model, json!(outputs))), true);
+        let pipeline = in_order().operator("a", &options::<OnnxOptions>(settings(model, json!(outputs))), true);
         let done = pipeline.run(Mock::rows(data.iter().map(row)), Mock::new());
 
         for (at, (name, expected)) in expected.iter().enumerate() {
@@ -137,7 +143,7 @@ fn only_the_rows_that_fail_are_rejected() {
 }
 
 #[test]
-fn windows_after_the_bolt_get_every_row() {
+fn all_tasks_score_rows_and_windows_after_the_bolt_get_every_row() {
     let options = options::<OnnxOptions>(settings("logistic", json!({ "y": "label" })));
     let mut pipeline = Pipeline::new(1, 1).operator("a", &options, true);
     let mut schema = pipeline.catalog.streams["a"].clone();
@@ -146,6 +152,10 @@ fn windows_after_the_bolt_get_every_row() {
     let sql = "SELECT sum(y) FROM TUMBLE(q, at, INTERVAL '10 seconds') GROUP BY window_start";
     let done = pipeline.query("w", sql).run(input(&vec![(5, 1.0.into()); 20]), Mock::new());
     assert_eq!(rows(&done, "w"), [[Value::Int(10)], [Value::Int(10)]]);
+
+    // The input has one task, and the bolt three.
+    let tasks = &done.metrics().component("q").expect("declared").tasks;
+    assert_eq!(tasks.iter().filter(|task| task.metrics.executed > 0).count(), 3);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod python;
 mod result;
 mod sink_output;
 mod sinks;
+mod spread;
 mod upserts;
 
 use std::collections::BTreeMap;
@@ -387,6 +388,7 @@ impl Builder<'_> {
             let (parallelism, tasks) = self.counts(component);
             (options.parallelism, options.tasks) = (Some(parallelism), Some(tasks));
         }
+        options.spreads_rows = Some(self.spreads_rows(component));
         options.on_error = component.common.on_error.into();
         options.inputs = component.inputs.iter().map(|name| (name.clone(), self.input(component, name))).collect();
         options

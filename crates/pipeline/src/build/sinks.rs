@@ -62,6 +62,7 @@ impl Builder<'_> {
         let (parallelism, tasks) = self.counts(component);
         let inputs: Vec<_> = component.inputs.iter().flat_map(|input| self.input(component, input)).collect();
         let declared = self.pipeline.declare_sink(component, self.plan);
+        let is_spread = component.sink_facts().is_some_and(|facts| facts.can_spread) && self.spreads_rows(component);
 
         let mut sink = match self.target {
             Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, &component.id),
@@ -83,6 +84,7 @@ impl Builder<'_> {
             let stream = (from.as_str(), stream.as_str());
             sink = match connector.key() {
                 _ if connector.is_single_task() => sink.global(stream),
+                [] if is_spread => sink.shuffle(stream),
                 [] => sink.custom(stream, Pinned::default),
                 key => sink.fields(stream, key),
             };

@@ -207,3 +207,28 @@ fn a_folder_is_one_attachment_and_python_gets_the_files_settings() {
     std::fs::write(slot.path().join(name), archive).unwrap();
     valid(&file(slot.path(), name), &[]);
 }
+
+#[test]
+fn a_slow_component_with_its_own_parallelism_gets_a_shuffle() {
+    let shell = "[bolt.slow]\ntype = 'shell'\ncommand = ['bolt']\nfields = { n = 'int' }";
+    let http = "[sink.slow]\ntype = 'http'\nurl = 'http://localhost/rows'";
+    let stdout = "[sink.out]\ntype = 'stdout'\ninput = 'slow'";
+    let is_spread = |source: &str, between: &str, slow: &str, options: &str| {
+        let text = format!(
+            "name = 't'\n[source.s]\ntype = 'kafka'\nbrokers = 'localhost:9092'\ntopic = 't'\nfields = {{ n = 'int' }}\n{source}\n\
+             [bolt.b]\n{between}\n{slow}\ninput = 'b'\n{options}\n{}\n",
+            if slow == shell { stdout } else { "" }
+        );
+        let submitted = topology(&deploy(&text, &[], &[worker("a", "x")]).unwrap());
+        submitted.components.iter().find(|it| it.id.as_str() == "slow").unwrap().inputs[0].grouping == Grouping::Shuffle
+    };
+
+    let filter = "sql = 'SELECT n FROM s WHERE n > 1'";
+    for slow in [shell, http] {
+        assert!(is_spread("", filter, slow, "parallelism = 4"), "{slow}");
+        assert!(is_spread("parallelism = 2", filter, slow, "parallelism = 4"), "{slow}");
+        assert!(!is_spread("", filter, slow, ""), "{slow}");
+        assert!(!is_spread("parallelism = 4", filter, slow, "parallelism = 4"), "{slow}");
+        assert!(!is_spread("", "type = 'alert'\ninput = 's'\nwhen = 'n > 1'", slow, "parallelism = 4"), "{slow}");
+    }
+}

@@ -26,8 +26,13 @@ use tokio::time::sleep_until;
 use super::calls::Calls;
 use super::chain::Chain;
 use super::driver::{Callback, Head, Lane, MAX_AGE_NS, Prepared};
+use super::gather::Gather;
 use super::input::BatchInput;
 use crate::control::Control;
+
+/// A watermark waits for later rows until they would fill the limit on calls this many times. No call starts while the last
+/// ones before a watermark finish, so those must be a small share.
+const SWEEP_WAVES: usize = 16;
 
 /// A finished call.
 struct FinishedCall {
@@ -90,6 +95,7 @@ pub struct AsyncHead {
     input: BatchInput,
     /// The current batch and its next row.
     batch: Option<(Batch, usize)>,
+    gather: Gather,
     infos: Vec<TaskInfo>,
     tasks: Vec<AsyncTask>,
     factory: AsyncFactory,
@@ -119,8 +125,21 @@ impl AsyncHead {
         } else {
             InFlight::Unordered(FuturesUnordered::new())
         };
-        let (tasks, ages, done, ticks) = Default::default();
-        Self { input, batch: None, infos, tasks, factory, metrics, limit, calls, ages, done, ticks, row_is_next: false }
+        Self {
+            input,
+            batch: None,
+            gather: Gather::up_to(u32::try_from(limit.saturating_mul(SWEEP_WAVES)).unwrap_or(u32::MAX)),
+            infos,
+            tasks: Vec::new(),
+            factory,
+            metrics,
+            limit,
+            calls,
+            ages: Calls::default(),
+            done: VecDeque::new(),
+            ticks: VecDeque::new(),
+            row_is_next: false,
+        }
     }
 
     /// Polls the calls and moves the finished ones to `done`. Ready if `done` is not empty.
@@ -135,9 +154,9 @@ impl AsyncHead {
         if self.done.is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 
-    /// Returns `true` if all rows of the current batch have started and its mark waits for them.
+    /// Returns `true` if all rows of the current batch have started and a mark waits for them.
     fn is_at_mark(&self) -> bool {
-        self.batch.as_ref().is_some_and(|(batch, next)| *next == batch.rows() && batch.mark.is_some())
+        self.batch.as_ref().is_some_and(|(batch, next)| *next == batch.rows() && self.gather.is_at_mark(batch.mark))
     }
 }
 
@@ -159,13 +178,16 @@ impl Head for AsyncHead {
         let clock = lane.chain.run.clock;
         let finished = poll_fn(|cx| Poll::Ready(lane.head.poll_calls(clock, cx).is_ready())).await;
         lane.emit_finished().await;
-        if lane.head.batch.is_none() {
-            lane.head.batch = lane.head.input.take(&mut lane.chain).map(|batch| (batch, 0));
+        if lane.head.batch.is_none()
+            && let Some(batch) = lane.head.input.take(&mut lane.chain)
+        {
+            lane.head.gather.take(batch.rows, lane.head.input.inbox.queued_rows());
+            lane.head.batch = Some((batch, 0));
         }
         let started = lane.start_calls();
         let in_flight = lane.head.calls.len();
-        let is_done =
-            |(batch, next): &mut (Batch, usize)| *next == batch.rows() && (batch.mark.is_none() || in_flight == 0);
+        let waits = in_flight > 0 && lane.head.is_at_mark();
+        let is_done = |(batch, next): &mut (Batch, usize)| *next == batch.rows() && !waits;
         let Some((batch, _)) = lane.head.batch.take_if(is_done) else {
             if in_flight == 0 || lane.head.batch.is_some() {
                 // Do not ask the spouts for more rows if no calls are in flight, or if the lane cannot take more.
@@ -173,7 +195,9 @@ impl Head for AsyncHead {
             }
             return finished || started;
         };
-        if let Some(mark) = lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox) {
+        let own = batch.mark;
+        let merged = lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox);
+        for mark in lane.head.gather.finish(own, merged).into_iter().flatten() {
             lane.pass_mark(mark).await;
         }
         // Start the ticks that waited for the mark now, because the next batch may be another mark.

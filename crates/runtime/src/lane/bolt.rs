@@ -1,8 +1,9 @@
 //! The head of a lane whose first operator is a synchronous or blocking bolt.
 
-use super::blocking_cost::{BlockingCost, WORK_NS};
+use super::blocking_cost::BlockingCost;
 use super::chain::Chain;
-use super::driver::{Head, Lane};
+use super::driver::{Head, Lane, Prepared};
+use super::gather::Gather;
 use super::input::BatchInput;
 use crate::control::Control;
 
@@ -13,21 +14,27 @@ const DISK_POLL_NS: u64 = 100_000_000;
 pub struct BoltHead {
     input: BatchInput,
     blocking: Option<BlockingCost>,
+    gather: Gather,
 }
 
 impl BoltHead {
     /// Creates the head of a bolt whose cost is measured for each batch.
     pub fn new(input: BatchInput) -> Self {
-        Self { input, blocking: None }
+        Self { input, blocking: None, gather: Gather::default() }
     }
 
     /// Creates the head of a blocking bolt in a topology with checkpoints.
     pub fn blocking(input: BatchInput) -> Self {
-        let cost = BlockingCost::new();
-        input.inbox.set_work_ns(WORK_NS);
-        input.inbox.set_row_cost_ns(cost.row_ns);
+        let head = Self { blocking: Some(BlockingCost::new(1)), ..Self::new(input) };
+        head.publish_blocking_cost();
+        head
+    }
 
-        Self { input, blocking: Some(cost) }
+    fn publish_blocking_cost(&self) {
+        if let Some(cost) = &self.blocking {
+            self.input.inbox.set_work_ns(cost.work_ns());
+            self.input.inbox.set_row_cost_ns(cost.row_ns);
+        }
     }
 
     /// Publishes the processing time per row, which determines the inbox's size and guides shuffle groupings.
@@ -39,6 +46,16 @@ impl BoltHead {
 }
 
 impl Head for BoltHead {
+    async fn prepare(lane: &mut Lane<Self>) -> Prepared {
+        if let Some(rows) = lane.chain.nodes[0].hints.first().and_then(|hints| hints.rows_at_once) {
+            // The bound of the inbox limits a sweep.
+            lane.head.gather = Gather::up_to(u32::MAX);
+            lane.head.blocking = Some(BlockingCost::new(rows));
+            lane.head.publish_blocking_cost();
+        }
+        Ok(())
+    }
+
     async fn work(lane: &mut Lane<Self>) -> bool {
         // Without checkpoints, the spouts of other slots do not know of the full disk, so they need back-pressure.
         if lane.control.is_disk_full() && lane.chain.nodes[0].tasks.iter().any(|cell| cell.state.stored.is_backlogged())
@@ -48,18 +65,20 @@ impl Head for BoltHead {
             return true;
         }
         let Some(batch) = lane.head.input.take(&mut lane.chain) else { return false };
+        lane.head.gather.take(batch.rows, lane.head.input.inbox.queued_rows());
         let must_flush = lane.head.blocking.as_mut().is_some_and(|cost| cost.executed(batch.rows));
 
         lane.chain.begin(batch);
         if lane.pump().await {
             lane.head.publish_cost(&lane.chain);
-            if let Some(batch) = lane.chain.end()
-                && let Some(mark) =
-                    lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox)
-            {
-                lane.pass_mark(mark).await;
+            if let Some(batch) = lane.chain.end() {
+                let own = batch.mark;
+                let merged = lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox);
+                for mark in lane.head.gather.finish(own, merged).into_iter().flatten() {
+                    lane.pass_mark(mark).await;
+                }
             }
-            if must_flush {
+            if must_flush && !lane.head.is_gathering() {
                 lane.flush_bolts().await;
             }
         }
@@ -75,12 +94,16 @@ impl Head for BoltHead {
         self.publish_cost(chain);
     }
 
+    fn is_gathering(&self) -> bool {
+        self.gather.has_more()
+    }
+
     fn flushed(&mut self, chain: &Chain) {
         let Some(cost) = &mut self.blocking else { return };
 
         let busy = chain.nodes.iter().map(|node| node.metrics.tasks().iter().map(|task| task.busy_ns).sum::<u64>());
         cost.flushed(busy.sum());
-        self.input.inbox.set_row_cost_ns(cost.row_ns);
+        self.publish_blocking_cost();
     }
 
     async fn close(lane: &mut Lane<Self>) {

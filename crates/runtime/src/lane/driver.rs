@@ -92,6 +92,11 @@ pub trait Head: Sized {
     /// for `waited_ns`.
     fn service(&mut self, chain: &Chain, control: &Control, waited_ns: u64);
 
+    /// Returns `true` if the head has more rows for its bolts before they are flushed.
+    fn is_gathering(&self) -> bool {
+        false
+    }
+
     /// Called after the first node's bolts have been flushed.
     fn flushed(&mut self, _chain: &Chain) {}
 
@@ -200,7 +205,7 @@ impl<H: Head> Lane<H> {
             let busy = self.fire_due_timers().await || busy;
             if !busy {
                 self.flush_before_idle().await;
-            } else if self.chain.now_ns() >= self.flushed_ns + FLUSH_NS {
+            } else if self.chain.now_ns() >= self.flushed_ns + FLUSH_NS && !self.head.is_gathering() {
                 self.chain.run.is_busy_flush = true;
                 self.flush_bolts().await;
                 self.chain.run.is_busy_flush = false;

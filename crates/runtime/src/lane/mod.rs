@@ -11,6 +11,7 @@ mod chain;
 mod checkpoint;
 mod driver;
 mod expiry;
+mod gather;
 mod input;
 mod mailbox;
 mod marks;

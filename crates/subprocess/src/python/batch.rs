@@ -110,7 +110,7 @@ impl Answer {
     }
 }
 
-/// The answers for the first rows of a request. A child stops early after a second, many output rows or a held row.
+/// The answers for the first rows of a request. A child stops early after 3 s, many output rows or a held row.
 pub(super) struct Reply<'a> {
     pub rows: Vec<Answer>,
     /// For each key of the batch, its new state if that has changed. Empty bytes remove it.

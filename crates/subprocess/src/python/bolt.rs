@@ -8,6 +8,8 @@ use squall::{
     Bolt, BoltContext, Collector, Column, Declarer, KeyGroup, OnError, Result, StoredTimers, StreamHandle, TimeDomain,
     Timer, Timestamp, Token, Tuple, Value, ValueState,
 };
+use squall_component::api::BoltContextExt as _;
+use squall_operators::whole_waves;
 use squall_types::Behind;
 
 use super::batch::{Outcome, Parts, Reply, Request, next_limit};
@@ -170,8 +172,9 @@ impl PythonBolt {
         let count = rows.groups.len();
         let emitted = self.process(rows, out)?;
 
-        let most = self.plan.spec.batch_size * self.task()?.dispatcher.processes();
-        self.limit = next_limit(self.limit, count, emitted).min(most);
+        let dispatcher = &self.task()?.dispatcher;
+        let limit = next_limit(self.limit, count, emitted).min(self.plan.spec.batch_size * dispatcher.processes());
+        self.limit = whole_waves(limit, dispatcher.rows_at_once());
         Ok(())
     }
 
@@ -219,6 +222,10 @@ impl Bolt for PythonBolt {
             stored = Some((state, context.stored_timers(TIMERS)?));
         }
         let dispatcher = Dispatcher::open(&self.plan.pool, context.component().as_str(), &self.plan.spec, context)?;
+        // A watermark fires a key's timers, and so must keep its place among the key's rows.
+        if !self.emits_on_event_timers() {
+            context.hints().rows_at_once = Some(dispatcher.rows_at_once());
+        }
         self.task = Some(Task { dispatcher, stored });
         Ok(())
     }

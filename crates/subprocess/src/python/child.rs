@@ -129,9 +129,12 @@ impl Launcher {
             command.env(name, std::env::var_os(name).unwrap_or_else(|| default.into()));
         }
         let process = Process::start(command, None, self.log.clone()).map_err(cannot_run)?;
-        let mut child = Child { socket, process, buffer: Vec::new() };
+        let mut child = Child { socket, process, buffer: Vec::new(), calls_at_once: 1 };
         child.set_timeout(Some(self.spec.timeout.max(START_TIMEOUT)));
-        child.call(&greeting(&self.spec, &self.script, &self.source))?;
+        let reply = child.call(&greeting(&self.spec, &self.script, &self.source))?;
+        if reply.first() == Some(&Value::Bool(true)) {
+            child.calls_at_once = self.spec.concurrency;
+        }
         child.set_timeout(Some(self.spec.timeout));
         Ok(child)
     }
@@ -170,6 +173,8 @@ pub(super) struct Child {
     socket: UnixStream,
     process: Process,
     buffer: Vec<u8>,
+    /// The number of rows for which the process can call the function at once.
+    pub calls_at_once: usize,
 }
 
 impl Child {

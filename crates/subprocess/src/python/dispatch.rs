@@ -3,6 +3,7 @@
 //! A batch is sent in rounds. Each round divides the unfinished rows among the processes that the task may use. A row
 //! that fails with a transient error is held: it is sent alone until it succeeds, or until [`Hold`] finds it at fault.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,9 @@ use super::hold::{Hold, Step};
 use super::policy::{CallPolicy, Share};
 use super::pool::{Client, SharedPool};
 use super::probe::{Candidate, Probed, Probes, Service};
+
+/// A round that takes this long is worth dividing among more processes.
+const SLOW_ROUND: Duration = Duration::from_millis(20);
 
 /// The rows of one batch, which are identified by their positions.
 pub(super) trait Batch {
@@ -51,6 +55,8 @@ pub(super) struct Dispatcher {
     spec: Arc<Spec>,
     policy: CallPolicy,
     share: Share,
+    /// Whether the last round was slow.
+    is_slow: Cell<bool>,
     sleeper: Sleeper,
     health: HealthReporter,
     retries: Counter,
@@ -64,6 +70,7 @@ impl Dispatcher {
             spec: Arc::clone(spec),
             // The rows of one key must see each other's state.
             share: if spec.is_keyed { Share::ONE } else { Share::of(context, &policy) },
+            is_slow: Cell::new(false),
             policy,
             sleeper: context.sleeper(),
             health: context.health(),
@@ -73,7 +80,12 @@ impl Dispatcher {
 
     /// Returns the number of processes among which the next batch is divided.
     pub fn processes(&self) -> usize {
-        self.share.processes(|| self.client.borrowable_tasks())
+        self.client.processes(self.share, self.is_slow.get())
+    }
+
+    /// Returns the most rows for which the task can call the function at once.
+    pub fn rows_at_once(&self) -> usize {
+        self.share.most() * self.client.calls_at_once()
     }
 
     /// Returns the outcome of each row. Fails if the script is broken, or if the slot stops first.
@@ -138,7 +150,10 @@ impl Dispatcher {
         let size = rows.len().div_ceil(processes).min(self.spec.batch_size);
         let parts: Vec<_> = rows.chunks(size).take(processes).collect();
         let requests = parts.iter().map(|part| batch.request(part, self.holds())).collect::<Result<Vec<_>>>()?;
+
+        let began = Instant::now();
         let results = self.client.call_all(&requests)?;
+        self.is_slow.set(began.elapsed() >= SLOW_ROUND);
 
         let mut round = Round::default();
         for ((part, request), result) in parts.into_iter().zip(requests).zip(results) {

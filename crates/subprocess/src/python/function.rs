@@ -83,9 +83,10 @@ impl PythonFunctionOptions {
         set_call_limits(&mut spec, self.timeout, self.retry_for, self.concurrency)?;
         let (types, result) = (Vec::from_iter(spec.input.iter().map(|it| it.data_type)), spec.output[0].data_type);
         let (spec, pool, id) = (Arc::new(spec), SharedPool::default(), format!("function.{name}"));
-        Ok(BatchFunction::new(name, &types, result, move |context| {
+        let function = BatchFunction::new(name, &types, result, move |context| {
             Ok(Caller { dispatcher: Dispatcher::open(&pool, &id, &spec, context)?, spec: Arc::clone(&spec) })
-        }))
+        });
+        Ok(function.dividing_batches())
     }
 }
 
@@ -120,5 +121,9 @@ impl BatchCaller for Caller {
             Outcome::Rejected(reason) => Err(reason),
         };
         Ok(outcomes.into_iter().map(result).collect())
+    }
+
+    fn rows_at_once(&self) -> usize {
+        self.dispatcher.rows_at_once()
     }
 }

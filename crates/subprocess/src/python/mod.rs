@@ -17,6 +17,7 @@ mod policy;
 mod pool;
 mod probe;
 mod source;
+mod turns;
 
 pub use function::PythonFunctionOptions;
 pub use interpreter::{script_files, shipped_files};

@@ -207,9 +207,8 @@ impl OperatorOptions for PythonOptions {
         let key_types: Vec<_> = key.iter().map(|column| schema.columns[*column].data_type.name()).collect();
         let state_version =
             is_keyed.then(|| squall_sql::physical::layout_version(&format!("python {}", key_types.join(" "))));
-        Ok(Operator::blocking(input, key, output, state_version, move |on_error| {
-            PythonBolt::new(Arc::clone(&plan), on_error)
-        }))
+        let make = move |on_error| PythonBolt::new(Arc::clone(&plan), on_error);
+        Ok(Operator::blocking(input, key, output, state_version, make).dividing_batches())
     }
 }
 

@@ -26,7 +26,7 @@ impl CallPolicy {
 #[derive(Clone, Copy)]
 pub(super) struct Share {
     /// The number of processes that the task can always use.
-    own: usize,
+    pub own: usize,
     /// The number of processes of the whole bolt, or 1 if its tasks do not borrow from each other.
     total: usize,
     tasks: usize,
@@ -34,6 +34,12 @@ pub(super) struct Share {
 
 impl Share {
     pub const ONE: Self = Self { own: 1, total: 1, tasks: 1 };
+
+    /// Returns the share of a bolt with a process for each of its tasks.
+    #[cfg(test)]
+    pub fn spread_over(tasks: usize) -> Self {
+        Self { own: 1, total: tasks, tasks }
+    }
 
     pub fn of(context: &BoltContext<'_>, policy: &CallPolicy) -> Self {
         let Some(topology) = context.topology() else { return Self::ONE };
@@ -45,15 +51,19 @@ impl Share {
         let senders: usize = bolt.inputs.iter().map(|input| context.tasks_of(input.from.as_str()).len()).sum();
         let fed = if is_pinned { senders.clamp(1, context.tasks()) } else { context.tasks() };
 
-        let wanted = policy.processes.unwrap_or(bolt.parallelism) as usize;
-        Self { own: (wanted / fed).max(1), total: policy.processes.unwrap_or(1) as usize, tasks: context.tasks() }
+        // A rebalance can raise the parallelism beyond the policy's number.
+        let wanted = policy.processes.unwrap_or(1).max(bolt.parallelism) as usize;
+        let total = if policy.processes.is_some() { wanted } else { 1 };
+        Self { own: (wanted / fed).max(1), total, tasks: context.tasks() }
     }
 
-    /// Returns the number of processes to use. `borrowable` counts the tasks whose share is available, including this one.
-    pub fn processes(self, borrowable: impl FnOnce() -> usize) -> usize {
-        if self.total <= self.own {
-            return self.own;
-        }
-        (self.total * borrowable() / self.tasks).clamp(self.own, self.total)
+    /// Returns the most processes that the task can ever use.
+    pub fn most(self) -> usize {
+        self.own.max(self.total)
+    }
+
+    /// Returns the number of processes that may run in a slot with `tasks` of the bolt's tasks, of which `fed` have had rows.
+    pub fn in_slot(self, tasks: usize, fed: usize) -> usize {
+        (self.total * tasks / self.tasks).min(self.total).max(self.own * fed)
     }
 }

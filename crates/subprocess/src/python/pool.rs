@@ -2,19 +2,19 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use squall::metrics::Counter;
 use squall::{BoltContext, HealthReporter, Severity, TaskId, Value};
 
 use super::batch::Request;
 use super::child::{Child, ChildError, Launcher, RESTARTED, RESTARTED_ADVICE, Spec};
+use super::policy::Share;
+use super::turns::Turns;
 
 /// The attempts to start a process that dies while it loads the script.
 const START_ATTEMPTS: u32 = 3;
-/// A task that has been a pool's only user for this long may use the processes of the other tasks.
-const BORROW_AFTER: Duration = Duration::from_secs(1);
 /// The number of successful rows that are kept for probes.
 const KEPT_SUCCESSES: usize = 8;
 
@@ -25,10 +25,31 @@ pub(super) type CallResult = Result<Arc<[Value]>, ChildError>;
 struct Pool {
     launcher: Launcher,
     idle: Mutex<Vec<Child>>,
-    /// The task that has used the pool last, and the time since which no other has.
-    user: Mutex<Option<(TaskId, Instant)>>,
+    /// The number of rows for which one child can call the function at once.
+    calls_at_once: usize,
+    turns: Mutex<Turns>,
+    turn_ended: Condvar,
     /// Recent rows and timers that have succeeded. They run different code, so neither can stand for the other.
     last_successes: Mutex<[VecDeque<Arc<Request>>; 2]>,
+}
+
+/// The permission to use one process for one request.
+struct Turn<'a>(&'a Pool);
+
+impl Pool {
+    fn wait_for_turn(&self) -> Turn<'_> {
+        let mut turns = self.turns.lock();
+        let ticket = turns.ticket();
+        self.turn_ended.wait_while(&mut turns, |turns| !turns.may_run(ticket));
+        Turn(self)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.turns.lock().finish();
+        self.0.turn_ended.notify_all();
+    }
 }
 
 /// Holds a pool for as long as one of its tasks does.
@@ -51,8 +72,15 @@ impl SharedPool {
             pool
         } else {
             let launcher = Launcher::new(name, Arc::clone(spec), context.logger())?;
-            let idle = Mutex::new(vec![launcher.start()?]);
-            Arc::new(Pool { launcher, idle, user: Mutex::default(), last_successes: Mutex::default() })
+            let child = launcher.start()?;
+            Arc::new(Pool {
+                launcher,
+                calls_at_once: child.calls_at_once,
+                idle: Mutex::new(vec![child]),
+                turns: Mutex::default(),
+                turn_ended: Condvar::new(),
+                last_successes: Mutex::default(),
+            })
         };
         *shared = Arc::downgrade(&pool);
         Ok(Client {
@@ -67,6 +95,7 @@ impl SharedPool {
 impl Client {
     /// Sends a request to a child. An error that another child would repeat is fatal, and fails the outer result.
     pub fn call(&self, request: &Request) -> squall::Result<CallResult> {
+        let _turn = self.pool.wait_for_turn();
         let mut child = self.child().map_err(|error| self.fatal(&error))?;
         let error = match child.call(&request.message) {
             Ok(reply) => {
@@ -99,17 +128,14 @@ impl Client {
         })
     }
 
-    /// Records that this task has rows. Returns the number of the pool's tasks if the others have had none lately, or 1.
-    pub fn borrowable_tasks(&self) -> usize {
-        let mut user = self.pool.user.lock();
-        match *user {
-            Some((task, since)) if task == self.task && since.elapsed() >= BORROW_AFTER => {
-                return Arc::strong_count(&self.pool);
-            }
-            Some((task, _)) if task == self.task => {}
-            _ => *user = Some((self.task, Instant::now())),
-        }
-        1
+    /// Records that this task has rows, and returns the number of processes among which to divide them.
+    pub fn processes(&self, share: Share, is_slow: bool) -> usize {
+        self.pool.turns.lock().processes(self.task, share, Arc::strong_count(&self.pool), is_slow, Instant::now())
+    }
+
+    /// Returns the number of rows for which one process can call the function at once.
+    pub fn calls_at_once(&self) -> usize {
+        self.pool.calls_at_once
     }
 
     /// Returns the last successful row of each recent reply, newest first.

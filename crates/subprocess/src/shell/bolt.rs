@@ -12,6 +12,7 @@ use squall::{
     Bolt, BoltContext, Collector, Declarer, HealthReporter, Logger, OnError, OwnedTuple, Result, Severity, Timestamp,
     Token, Tuple,
 };
+use squall_component::api::BoltContextExt as _;
 use squall_types::Behind;
 use squall_types::topology::Checked;
 
@@ -349,6 +350,8 @@ impl Bolt for ShellBolt {
         };
         task.child = Some(task.start()?);
         self.task = Some(task);
+        // The work happens in `flush`, so a shuffle must not judge the bolt by the cost of `execute`.
+        context.hints().rows_at_once = Some(1);
         Ok(())
     }
 

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
+use squall::testing::{CompleteOptions, Mock, complete_topology};
 use squall::{
-    AsyncBolt, AsyncCollector, BoltContext, Declarer, FailureKind, Options, OwnedTuple, Result, TopologyBuilder,
+    AsyncBolt, AsyncCollector, BoltContext, Declarer, FailureKind, Options, OwnedTuple, Result, Timestamp,
+    TopologyBuilder,
 };
 
 use crate::common::*;
@@ -217,4 +219,27 @@ async fn a_call_that_cannot_go_on_for_want_of_room_does_not_age() {
     until("the call that holds its core is the longest", by_b).await;
     let_go.store(true, SeqCst);
     slot.kill().await;
+}
+
+#[test]
+fn frequent_watermarks_leave_few_calls_unused() {
+    const ROWS: i64 = 400;
+
+    // 8 calls of 500 ms allow 16 rows/s. The input is a little slower than that, faster, and much faster.
+    for pause_ms in [80, 25, 1] {
+        let told = Arc::new(Told::default());
+        let mut topology = TopologyBuilder::new("t");
+        topology.message_timeout(Duration::from_secs(600));
+        topology.spout("s", count(&Fates::new(), 0));
+        topology.async_bolt("a", awaits(&told, |_| (ms(500), None))).in_flight(8).shuffle("s");
+
+        let input = (0..ROWS)
+            .fold(Mock::new(), |mock, n| mock.row((n,)).watermark(Timestamp::from_millis(n)).wait(ms(pause_ms)));
+        let done = complete_topology(topology, CompleteOptions::new().mock("s", input)).expect("it runs");
+        done.assert_all_acked();
+
+        let ideal = ms(ROWS * 500 / 8).max(ms(ROWS * pause_ms));
+        assert!(done.elapsed().mul_f64(0.8) < ideal, "{pause_ms} ms between rows: {:?}", done.elapsed());
+        assert!(told.most.load(SeqCst) <= 8);
+    }
 }
