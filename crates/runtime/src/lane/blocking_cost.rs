@@ -37,6 +37,11 @@ impl BlockingCost {
         self.unflushed_rows.saturating_mul(self.row_ns.into()) >= self.work_ns()
     }
 
+    /// Returns `true` if the bolt has rows, but fewer than it can process at once.
+    pub fn has_spare_capacity(&self) -> bool {
+        (1..self.rows_at_once).contains(&self.unflushed_rows)
+    }
+
     /// Records a flush. `busy_ns` is the lane's total busy time.
     pub fn flushed(&mut self, busy_ns: u64) {
         let spent_ns = busy_ns.saturating_sub(std::mem::replace(&mut self.busy_ns, busy_ns));
@@ -65,8 +70,11 @@ mod tests {
     #[test]
     fn a_slow_bolt_gets_enough_rows_for_its_concurrent_calls() {
         let mut cost = BlockingCost::new(100);
+        assert!(!cost.has_spare_capacity());
         cost.executed(1);
+        assert!(cost.has_spare_capacity());
         cost.flushed(3 * WORK_NS);
         assert_eq!([cost.executed(599), cost.executed(1)], [false, true]);
+        assert!(!cost.has_spare_capacity());
     }
 }

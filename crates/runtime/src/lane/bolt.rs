@@ -98,6 +98,10 @@ impl Head for BoltHead {
         self.gather.has_more()
     }
 
+    fn has_spare_capacity(&self) -> bool {
+        self.blocking.as_ref().is_some_and(BlockingCost::has_spare_capacity)
+    }
+
     fn flushed(&mut self, chain: &Chain) {
         let Some(cost) = &mut self.blocking else { return };
 

@@ -97,6 +97,11 @@ pub trait Head: Sized {
         false
     }
 
+    /// Returns `true` if the head's bolts have rows, but fewer than they can process at once.
+    fn has_spare_capacity(&self) -> bool {
+        false
+    }
+
     /// Called after the first node's bolts have been flushed.
     fn flushed(&mut self, _chain: &Chain) {}
 
@@ -446,6 +451,11 @@ impl<H: Head> Lane<H> {
 
     /// Calls `flush` on a node's bolts and processes their output. Returns `false` if the slot stops first.
     async fn flush_node(&mut self, node: usize) -> bool {
+        // The spouts would take a long call for a full queue, and admit too few rows for the next one.
+        if node == 0 && self.head.has_spare_capacity() {
+            self.chain.request_more();
+            self.send(FlushPolicy::All).await;
+        }
         if !self.is_stopping() && self.chain.flush_bolts(node) && self.finish_call().await {
             self.send(FlushPolicy::Busy(MAX_AGE_NS)).await;
         }
