@@ -106,7 +106,7 @@ fn the_sources_get_the_changes_that_they_missed(site: &Site) {
     await_rows(site, "SELECT n, cents FROM keyed.summary", &["2,3"]);
 
     upgrade(site, "keyless.toml");
-    await_rows(site, "SELECT least FROM keyless.summary", &["3"]);
+    await_rows(site, "SELECT n, cents FROM keyless.summary", &["1,3"]);
 }
 
 /// A source that had lost its position would load the new result without a warning.
