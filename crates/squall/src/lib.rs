@@ -68,8 +68,8 @@ pub use squall_types::topology::{CheckpointStore, Checkpoints};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, Decimal, DecimalError, FromTuple, FromValue, IntoRow, ItemType,
-    KeyGroup, Map, NestedType, OwnedTuple, RowError, RowWriter, Schema, Str, StreamId, TaskId, Timestamp, ToValue,
-    Tuple, Value, duration,
+    KeyGroup, Map, Message, NestedType, OwnedTuple, RowError, RowWriter, Schema, Str, StreamId, TaskId, Timestamp,
+    ToValue, Tuple, Value, duration,
 };
 
 /// Compiles the guides' examples as doctests.
