@@ -87,7 +87,9 @@ fn the_last_record_counts_like_the_first() {
     refuse(&folder, "SELECT sum(code) FROM 'a.csv'", "`code` is text because of");
     check(&folder, "SELECT * FROM 'a.jsonl' WHERE n > 9", "[],10,full");
     check(&folder, "SELECT sum(took) FROM 'a.log'", "3");
-    check(&folder, "SELECT t FROM 'latin.csv' WHERE n = 2", "é");
+    let (_, error) = output(&mut sql(&folder, "-o csv", "SELECT t FROM 'latin.csv' WHERE n = 2"), 1);
+    assert!(error.contains("latin.csv:1102") && error.contains("set `encoding`"), "{error}");
+    check(&folder, "SELECT t FROM read_csv('latin.csv', encoding => 'windows-1252') WHERE n = 2", "é");
 
     let piped = |name, query, code| {
         output(sql(&folder, "-o csv --emit final", query).stdin(File::open(folder.path(name)).unwrap()), code)
@@ -134,7 +136,8 @@ fn all_files_of_a_folder_count() {
     check(&folder, "SELECT max(n), sum(extra) FROM 'days/'", "30,1");
     assert!(check(&folder, "SELECT sum(n) FROM 'logs/'", "7").contains("notes.txt"));
     refuse(&folder, "SELECT sum(n) FROM 'mixed/'", "ambiguous numbers");
-    refuse(&folder, "SELECT k FROM 'coded/'", "only a part of the input is UTF-8");
+    let (_, error) = output(&mut sql(&folder, "-o csv", "SELECT k FROM 'coded/'"), 1);
+    assert!(error.contains("coded/a.csv:2") && error.contains("set `encoding`"), "{error}");
 }
 
 #[test]
