@@ -276,6 +276,7 @@ impl Worker {
     }
 
     /// Reports the metrics of each slot.
+    #[expect(clippy::result_large_err, reason = "the error ends the worker")]
     async fn count(&self, number: u64) -> Result<(), mpsc::error::SendError<WorkerMessage>> {
         for report in &self.reports {
             let slot = Some(v1::Slot { worker: worker(self.number), number: report.number });

@@ -86,7 +86,7 @@ impl TaskLists {
             });
             tasks.sum::<usize>()
         });
-        let name = topology.summary.as_ref().map(|it| it.name.clone()).unwrap_or_default();
+        let name = topology.summary.as_ref().map_or_default(|it| it.name.clone());
         Self { topology: name, expected, received: BTreeMap::new() }
     }
 

@@ -153,7 +153,7 @@ fn section(role: &str, name: &str, outline: &[Outlined]) -> Section {
         type_name: outlined.map(|it| it.type_name.clone()),
         sql: None,
         options: String::new(),
-        columns: outlined.map(|it| it.columns.clone()).unwrap_or_default(),
+        columns: outlined.map_or_default(|it| it.columns.clone()),
     }
 }
 

@@ -22,7 +22,7 @@ impl Results {
     /// Reads the results from a snapshot.
     pub fn of(snapshot: &Snapshot) -> Self {
         let texts = |component| snapshot.component(component).map(|it| &it.user.texts);
-        let (window, overall) = texts(Show::NAME).map(Show::shown).unwrap_or_default();
+        let (window, overall) = texts(Show::NAME).map_or_default(Show::shown);
         let text_of = |name| texts(POSTS).and_then(|texts| texts.get(name));
         let notes = text_of(NOTES).and_then(|notes| serde_json::from_str(notes).ok()).unwrap_or_default();
         Self { window, overall, notes, next_post: text_of(NEXT_POST).cloned() }

@@ -157,7 +157,7 @@ impl Splitter {
     /// Returns the trimmed cells of a line that may be a title, so its quotes may be malformed.
     pub fn split_any(&mut self, line: &str, dialect: Dialect) -> Vec<String> {
         let cells = self.split(line, Dialect { lenient: true, ..dialect });
-        cells.map(|cells| cells.iter().map(|cell| cell.trim().to_owned()).collect()).unwrap_or_default()
+        cells.map_or_default(|cells| cells.iter().map(|cell| cell.trim().to_owned()).collect())
     }
 
     /// Copies the cells without their quotes and escape characters.

@@ -221,7 +221,7 @@ impl DecodeOptions {
             Some(Format::Text) if self.fields.is_empty() => Cow::Owned(Fields::new().with("line", FieldType::Text)),
             Some(Format::Bytes) if self.fields.is_empty() => Cow::Owned(Fields::new().with("data", FieldType::Bytes)),
             Some(Format::Regex) if self.fields.is_empty() => {
-                Cow::Owned(self.pattern.as_deref().map(crate::pattern::default_fields).unwrap_or_default())
+                Cow::Owned(self.pattern.as_deref().map_or_default(crate::pattern::default_fields))
             }
             _ => Cow::Borrowed(&self.fields),
         }

@@ -59,7 +59,7 @@ impl Rows<'_> {
             None => squall_sql::bind(&expr, self, env),
         });
         compiled.map_err(|error| {
-            let help = error.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+            let help = error.help.as_ref().map_or_default(|help| format!("; {help}"));
             OperatorError { range: error.byte_range(sql), ..OperatorError::new(option, format!("{error}{help}")) }
         })
     }

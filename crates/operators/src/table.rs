@@ -62,7 +62,7 @@ impl Index {
         let range = self.range.as_ref()?;
         let positions = self.intervals.get(key)?;
 
-        let mut found = range.interval(true, row).map(|it| positions.overlapping(&it)).unwrap_or_default();
+        let mut found = range.interval(true, row).map_or_default(|it| positions.overlapping(&it));
         found.sort_unstable();
         Some(found)
     }
@@ -114,7 +114,7 @@ impl Loader {
         let loaded = self.load().map(|index| {
             Arc::new(Loaded { index: index.into(), version: 0.into(), readers: Mutex::default(), _alive: alive })
         });
-        let weak = loaded.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let weak = loaded.as_ref().map_or_default(Arc::downgrade);
         if let (Ok(()), Some(every)) = (first.send(loaded), self.table.refresh) {
             self.refresh(every, &weak, &stopped);
         }

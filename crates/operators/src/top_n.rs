@@ -112,7 +112,7 @@ impl Builtin for TopNBolt {
             keys: setup.node.keys,
             top: top.clone(),
             keyed,
-            removed: Some(context.value_state("removed")?.compact()).filter(|_| setup.node.input.is_retract()),
+            removed: setup.node.input.is_retract().then_some(context.value_state("removed")?.compact()),
             closed: ClosedPartitions::open(context, setup, top.window_offset)?,
             late: LateRows::new(context)?,
             open,

@@ -74,7 +74,7 @@ impl Readable {
             }
 
             let script = paths("script").pop().filter(|_| kind != Some(ShellOptions::TYPE));
-            let script = script.map(|(path, _)| path).unwrap_or_default();
+            let script = script.map_or_default(|(path, _)| path);
             for (entry, span) in paths("files") {
                 let path = script.with_file_name(&entry);
                 let archive = match path.file_name().filter(|_| kind == Some(ShellOptions::TYPE)) {

@@ -102,7 +102,7 @@ impl Pipeline {
 
     /// Describes the parts of a component that a revision after `revision` changes.
     fn revised_parts(&self, component: &Component, revision: Revision) -> Vec<String> {
-        self.notes.get(&component.id).map(|notes| notes.corrections_since(revision)).unwrap_or_default()
+        self.notes.get(&component.id).map_or_default(|notes| notes.corrections_since(revision))
     }
 
     /// Returns the latest revision that gives this pipeline the results of `revision`.

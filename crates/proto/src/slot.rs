@@ -113,7 +113,7 @@ impl From<&Placement> for internal::Placement {
             slots: placement.slots.iter().map(slot).collect(),
             parallelism: placement.parallelism.clone(),
             step: step.into(),
-            other_parallelism: placement.change.as_ref().map(|change| change.parallelism.clone()).unwrap_or_default(),
+            other_parallelism: placement.change.as_ref().map_or_default(|change| change.parallelism.clone()),
         }
     }
 }

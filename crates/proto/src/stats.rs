@@ -71,7 +71,7 @@ impl v1::ComponentIssue {
 
     /// Returns the error code, or an empty string if the number is not one.
     pub fn code_name(&self) -> String {
-        u16::try_from(self.code).map(|number| Code::new(number).to_string()).unwrap_or_default()
+        u16::try_from(self.code).map_or_default(|number| Code::new(number).to_string())
     }
 
     /// Converts the issue to one of its topology, with texts that are safe for terminals.

@@ -84,7 +84,7 @@ impl View {
 
         v1::Freshness {
             pipeline: self.pipeline.clone(),
-            position: self.position().map(|position| position.to_string()).unwrap_or_default(),
+            position: self.position().map_or_default(|position| position.to_string()),
             checkpoint_at_ms: self.snapshot.as_ref().map_or(0, |snapshot| snapshot.taken_at_ms),
             health: health.into(),
             idle: self.is_idle && !self.is_loading,

@@ -163,7 +163,7 @@ impl Folder {
     async fn describe(&self) -> Option<FedPipeline> {
         let run = self.0.borrow().clone()?;
         let head = async { DirectoryStore::observe(&run.path).ok()?.get(HEAD_KEY).await.ok()? }.await;
-        let head = head.map(|cell| cell.value).unwrap_or_default();
+        let head = head.map_or_default(|cell| cell.value);
         Some(FedPipeline { name: run.pipeline, head, results: run.results, ..FedPipeline::default() })
     }
 }

@@ -265,7 +265,7 @@ impl Store {
     pub(crate) fn held_groups(&self, groups: u16) -> BTreeSet<u16> {
         let mut held: BTreeSet<_> = self.caches().flat_map(AnyCache::groups).chain(self.inserts.groups()).collect();
         held.extend(self.queues.iter().flat_map(Queue::unsaved_groups));
-        let mut next = Some(0u16).filter(|_| !self.tree.is_blank());
+        let mut next = (!self.tree.is_blank()).then_some(0u16);
         while let Some(from) = next.take() {
             let scanned = self.tree.scan(&from.to_be_bytes(), None, &mut |key, value| {
                 if value.is_some() {

@@ -199,7 +199,7 @@ impl<V: StateValue> ValueState<V> {
         let (store, _) = out.scope();
         self.write_back(store)?;
         let id = store.tables[self.table].id;
-        let mut next = Some(0).filter(|_| store.tree.may_have(id));
+        let mut next = store.tree.may_have(id).then_some(0);
         next.iter().for_each(|_| store.tree.prefetch_table(id));
         while let Some(group) = next {
             next = self.scan(store, group, &mut |key, value| visit(KeyGroup::new(group), key, value))?;

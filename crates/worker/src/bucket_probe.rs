@@ -25,6 +25,6 @@ impl BucketProbe for ProbeService {
 
         let BucketProbeRequest { put_url, get_url } = request.into_inner();
         let error = write_and_read(&*self.s3, put_url, get_url).await.err();
-        Ok(Response::new(BucketProbeResult { error: error.map(|error| error.0).unwrap_or_default() }))
+        Ok(Response::new(BucketProbeResult { error: error.map_or_default(|error| error.0) }))
     }
 }

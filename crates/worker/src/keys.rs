@@ -61,7 +61,7 @@ impl Keys {
 
     /// Returns the CAs that sign daemon certificates, in DER.
     pub(crate) fn authorities(&self) -> Vec<Vec<u8>> {
-        self.authorities.as_ref().map(|current| current()).unwrap_or_default()
+        self.authorities.as_ref().map_or_default(|current| current())
     }
 
     /// Returns the fingerprint of the slot's certificate for `program`.

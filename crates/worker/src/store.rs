@@ -163,7 +163,7 @@ pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
 /// Returns the masters that the worker with this data directory has learned of, even while it runs.
 pub fn known_masters(data_dir: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(data_dir.join(STATE_FILE)).unwrap_or_default();
-    decode(&text).map(|state| state.masters).unwrap_or_default()
+    decode(&text).map_or_default(|state| state.masters)
 }
 
 fn set_mode(folder: &Path, mode: u32) -> io::Result<()> {

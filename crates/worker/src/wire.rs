@@ -121,7 +121,7 @@ fn desired_slot(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Resul
             version: TopologyVersion::new(slot.topology_version),
             package,
             shape: described.shape,
-            executors: slots.get(own).map(|peer| peer.executors.clone()).unwrap_or_default(),
+            executors: slots.get(own).map_or_default(|peer| peer.executors.clone()),
         },
         latest: slots.get(own).and_then(|peer| peer.incarnation),
         active: slot.active,
@@ -242,7 +242,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         active: report.active,
         failed_generations: report.failed_generations,
         finished: report.finished,
-        certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
+        certificate: certificate.map_or_default(|it| it.as_bytes().to_vec()).into(),
         upgraded: report.upgraded.get(),
         misread: truncated(&report.restore_error),
     }
@@ -258,7 +258,7 @@ pub fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
         cause: truncated(&concern.cause),
         next_step: concern.next_step.clone(),
         consequence: false,
-        topology: slot.map(|it| it.topology.to_string()).unwrap_or_default(),
+        topology: slot.map_or_default(|it| it.topology.to_string()),
         slot: slot.map(|it| v1::Slot { worker: worker.to_string(), number: it.number.into() }),
         peers: slot.iter().flat_map(|it| &it.peers).map(Into::into).collect(),
     }

@@ -284,7 +284,7 @@ impl Host {
         let program = seen.identity.as_ref().map(|identity| identity.program.version);
         seen.version = program.map(|program| (program, placement.version));
         let own = placement.slots.get(&self.parts.slot);
-        seen.executors = own.map(|peer| peer.executors.clone()).unwrap_or_default();
+        seen.executors = own.map_or_default(|peer| peer.executors.clone());
         seen.activity = Some(slot.look());
         seen.rows_lost = slot.traffic().rows_lost;
     }

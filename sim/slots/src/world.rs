@@ -265,7 +265,7 @@ impl World {
             },
             Some(_) | None => {}
         }
-        self.timed_crash = Some(timed_crash).filter(|_| ms + 1_000 < HEALED);
+        self.timed_crash = (ms + 1_000 < HEALED).then_some(timed_crash);
     }
 
     fn hit(&self, fault: &Fault, which: usize) -> usize {

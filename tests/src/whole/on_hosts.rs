@@ -138,7 +138,7 @@ impl Whole {
         }
         let entered = on.daemons.values_mut().filter_map(|it| it.entered.as_mut());
         let members: Vec<Member> = entered.map(|it| member(&ready_line(it, dir.path()))).collect();
-        let shown = certs.map(|it| it.flags("--", "ann")).unwrap_or_default();
+        let shown = certs.map_or_default(|it| it.flags("--", "ann"));
         Self { up: Vec::new(), dir, members, shown, on: Some(on) }
     }
 

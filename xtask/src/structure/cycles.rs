@@ -28,7 +28,7 @@ fn check_crate(folder: &str, sources: &[Source]) -> Option<Finding> {
 
 fn graph<'a>(folder: &str, sources: &'a [Source]) -> Graph<'a> {
     let files: Vec<_> = sources.iter().filter_map(|it| Some((it.path.strip_prefix(folder)?, it))).collect();
-    let root = files.iter().find(|(path, _)| *path == "lib.rs").map(|(_, it)| product_code(it)).unwrap_or_default();
+    let root = files.iter().find(|(path, _)| *path == "lib.rs").map_or_default(|(_, it)| product_code(it));
     let modules = files.iter().map(|(path, _)| module_path(path)[0]).filter(|module| *module != "lib");
     let owners = owners(&modules.collect(), &root);
 

@@ -132,7 +132,7 @@ fn rate(now: u64, then: u64, seconds: f64) -> f64 {
 }
 
 fn since(now: &Option<v1::Spread>, then: &Option<v1::Spread>) -> Spread {
-    let spread = |it: &Option<v1::Spread>| it.as_ref().map(Spread::from).unwrap_or_default();
+    let spread = |it: &Option<v1::Spread>| it.as_ref().map_or_default(Spread::from);
     spread(now).since(&spread(then))
 }
 
@@ -174,7 +174,7 @@ impl Topology {
         self.components.sort_by_cached_key(|it| (depths.get(&it.id).copied().unwrap_or(0), it.id.clone()));
         for edge in &mut self.edges {
             let receiver = self.components.iter().find(|it| it.id == edge.to);
-            edge.queue = receiver.map(|it| it.queue).unwrap_or_default();
+            edge.queue = receiver.map_or_default(|it| it.queue);
         }
         let place: BTreeMap<_, _> = self.components.iter().enumerate().map(|(at, it)| (it.id.clone(), at)).collect();
         self.edges.sort_by_key(|edge| (place.get(&edge.to).copied(), place.get(&edge.from).copied()));

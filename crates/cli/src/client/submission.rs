@@ -119,7 +119,7 @@ impl Submission {
         };
         v1::SubmitHeader {
             description,
-            package: self.program.as_ref().map(|package| package.id.to_string()).unwrap_or_default(),
+            package: self.program.as_ref().map_or_default(|package| package.id.to_string()),
             package_size: self.program.as_ref().map_or(0, |package| package.size),
             ..v1::SubmitHeader::default()
         }

@@ -186,7 +186,7 @@ async fn await_rollout(name: &str, timeout: Duration, session: &mut Session) -> 
     let session = tokio::sync::Mutex::new(session);
     let rollout = async || {
         let secrets = list(&mut **session.lock().await).await?.secrets;
-        Ok::<_, CliError>(secrets.into_iter().find(|it| it.name == name).map(|it| it.rollout).unwrap_or_default())
+        Ok::<_, CliError>(secrets.into_iter().find(|it| it.name == name).map_or_default(|it| it.rollout))
     };
     wait::until(timeout, || async { Ok(unfinished(name, &rollout().await?)) }).await?;
 

@@ -30,7 +30,7 @@ struct Why(v1::WhyResponse);
 impl View for Why {
     fn text(&self, wide: bool) -> String {
         let it = &self.0;
-        let scaling = it.scaling.as_ref().map(|it| Scaling::from(it).lines()).unwrap_or_default();
+        let scaling = it.scaling.as_ref().map_or_default(|it| Scaling::from(it).lines());
         let lines: String = it.lines.iter().chain(&scaling).map(|line| format!("{line}\n")).collect();
         // The explanation of a single executor already names its slot.
         if !it.considered.is_empty() {

@@ -191,7 +191,7 @@ fn plain(found: &Results, now: &Metrics, rate: u64) -> String {
             format!("window ending {}: {}", window.end, ranked.join(", "))
         },
     );
-    let next = found.next_post.as_ref().map(|away| format!(", next post in {away}")).unwrap_or_default();
+    let next = found.next_post.as_ref().map_or_default(|away| format!(", next post in {away}"));
     format!("{window} | {} posts/s, {}, {}{next}", Grouped(rate), latency(now), counts(now))
 }
 

@@ -374,7 +374,7 @@ Self::Storm(error) => error.next_step().to_owned(),
             Self::Offline(error) => error.next_step(),
             Self::Worker(error) => error.next_step().to_owned(),
             Self::Config(errors) => {
-                errors.iter().next().map(squall_daemon::config::ConfigError::next_step).unwrap_or_default()
+                errors.iter().next().map_or_default(squall_daemon::config::ConfigError::next_step)
             }
             Self::Settings(error) => error.next_step(),
             Self::Material(error) => error.next_step().to_owned(),

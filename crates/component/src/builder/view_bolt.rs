@@ -77,7 +77,7 @@ impl Bolt for ViewBolt {
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let Ok(layout) = &self.layout else { return Ok(()) };
-        let copy = |field: &usize| tuple.value(*field).map(|it| shortened(it, MAX_VALUE_BYTES)).unwrap_or_default();
+        let copy = |field: &usize| tuple.value(*field).map_or_default(|it| shortened(it, MAX_VALUE_BYTES));
         let weight = layout.weight.and_then(|field| tuple.value(field)?.as_i64()).unwrap_or(1);
         let rows = if weight < 0 { &mut self.removed } else { &mut self.pending };
         for _ in 0..weight.unsigned_abs().min(View::MAX_ROWS.into()) {

@@ -46,7 +46,7 @@ pub(super) struct Reconciler {
 
 /// Returns the components whose rows can reach a task.
 fn upstream(info: &TaskInfo) -> Vec<&Component> {
-    info.topology.as_deref().map(|topology| format::upstream(topology, &info.component)).unwrap_or_default()
+    info.topology.as_deref().map_or_default(|topology| format::upstream(topology, &info.component))
 }
 
 impl Reconciler {
@@ -158,7 +158,7 @@ impl Reconciler {
             self.upload().await?;
         }
 
-        let (section, files) = self.parts.take().map(PartWriter::finish).unwrap_or_default();
+        let (section, files) = self.parts.take().map_or_default(PartWriter::finish);
         self.checkpoints.participant.upload(files);
 
         self.next = checkpoint + 1;

@@ -186,7 +186,7 @@ impl Writer {
         let (chunks, queue) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
         let (closing, cancel) = (CancellationToken::new(), CancellationToken::new());
-        let filter = link.checkpoints.as_ref().map(|it| Filter::of(&it.info)).unwrap_or_default();
+        let filter = link.checkpoints.as_ref().map_or_default(|it| Filter::of(&it.info));
         let driver = Driver {
             queue,
             link: link.clone(),

@@ -57,7 +57,7 @@ impl Rewindable for Task {
         self.has_loaded = tasks.get(self.index).is_some_and(|task| task.has_loaded || is_released);
 
         let is_rescaled = self.barrier.as_ref().is_some_and(|barrier| barrier.tasks != tasks.len());
-        self.tracker.watermark = restored_watermark(tasks, Some(self.index).filter(|_| !is_rescaled));
+        self.tracker.watermark = restored_watermark(tasks, (!is_rescaled).then_some(self.index));
         if self.settings.continues_after_end && self.tracker.has_ended() {
             self.tracker.watermark = Timestamp::MIN;
         }

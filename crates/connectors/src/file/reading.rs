@@ -129,7 +129,7 @@ impl Reading {
             match command {
                 Ok(Command::Assign(assigned)) => {
                     for (handle, path, sent) in assigned {
-                        let backlog = self.watcher.as_ref().map(|it| it.watch(&path)).unwrap_or_default();
+                        let backlog = self.watcher.as_ref().map_or_default(|it| it.watch(&path));
                         let tail = Tail::new(path, sent, backlog);
                         self.send(self.sender.progress(handle, sent.size, tail.length))?;
                         let (paused, caught_up, is_released, finished) = (false, false, false, false);

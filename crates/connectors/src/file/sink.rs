@@ -182,7 +182,7 @@ impl SinkConnector for FileSinkOptions {
             return settings.add(super::objects::LocalFolder(self.path.clone()), topology, id, on_error, input);
         }
         let (options, encoder, claims) = (self.clone(), self.encoder(input)?, Claims::default());
-        let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+        let header = encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
         Ok(topology.sink(id, on_error, move || FileSink {
             options: options.clone(),
             encoder: encoder.clone(),

@@ -287,7 +287,7 @@ fn from_v5(packet: v5::Packet) -> Result<Incoming, Fault> {
             if qos != QoS::ExactlyOnce =>
         {
             let id = (qos == QoS::AtLeastOnce).then_some(PacketId(pkid));
-            let labels = properties.map(|it| it.subscription_identifiers).unwrap_or_default();
+            let labels = properties.map_or_default(|it| it.subscription_identifiers);
             Incoming::Publish(Message { id, topic, payload, is_retained: retain, labels })
         }
         v5::Packet::PubAck(ack) => Incoming::PubAck(PacketId(ack.pkid), verdict(ack.reason)),

@@ -53,7 +53,7 @@ pub(super) fn describe(error: &Error) -> String {
             "the server does not support TLS; enable it there, or change `ssl-mode`".to_owned()
         }
         // Each of the library's errors repeats its cause.
-        _ => causes(error).last().map(ToString::to_string).unwrap_or_default(),
+        _ => causes(error).last().map_or_default(ToString::to_string),
     }
 }
 

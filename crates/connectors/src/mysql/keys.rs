@@ -136,7 +136,7 @@ fn check_serial(serial: &TableColumn, findings: &mut Findings) {
 fn without_uniqueness(index: &Index) -> Vec<String> {
     let mut parts = Vec::new();
     for part in &index.parts {
-        let prefix = part.prefix.map(|length| format!("({length})")).unwrap_or_default();
+        let prefix = part.prefix.map_or_default(|length| format!("({length})"));
         parts.extend(part.column.as_ref().map(|column| quote(column) + &prefix));
     }
     let parts = parts.join(", ");

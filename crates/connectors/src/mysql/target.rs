@@ -187,7 +187,7 @@ fn missing_columns(table: &Table, missing: &[&Column]) -> String {
 
     for column in missing {
         let nearest = squall_types::nearest(&column.name, table.columns.iter().map(|column| column.name.as_str()));
-        let hint = nearest.map(|nearest| format!(" (the nearest is {})", quote(nearest))).unwrap_or_default();
+        let hint = nearest.map_or_default(|nearest| format!(" (the nearest is {})", quote(nearest)));
         names.push(format!("{}{hint}", quote(&column.name)));
         additions.push(format!("ADD COLUMN {} {}", quote(&column.name), sql_type(column.data_type)));
     }

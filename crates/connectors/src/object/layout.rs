@@ -110,7 +110,7 @@ impl Layout {
             (FileFormat::Parquet(written), None)
         } else {
             let encoder = Encoder::new(encode, &written).map_err(option_error)?;
-            let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+            let header = encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
             (FileFormat::Lines { extension: extension(encoder.format()).to_owned(), header }, Some(encoder))
         };
         let partition = partition.map(|it| Ok::<_, OptionError>((partition_column(it, input)?, it.by))).transpose()?;

@@ -129,7 +129,7 @@ pub(super) async fn apply(
     attempt.write(outputs).await?;
     if attempt.is_full() {
         let tie = attempt.blocked.rows.values().rev().find_map(|row| row.tie);
-        return Err(attempt.overflow(&format!("drop {}", tie.map(|it| it.constraint.title()).unwrap_or_default())));
+        return Err(attempt.overflow(&format!("drop {}", tie.map_or_default(|it| it.constraint.title()))));
     }
 
     let members: Vec<_> = outputs.iter().map(|(member, _)| *member).collect();

@@ -143,7 +143,7 @@ impl<'a> Blocked<'a> {
 
             match (self.search(may_swap, Trial::Replace).await?, undecided) {
                 (Search::Found(places), _) => {
-                    let sql = self.rows[&places[0]].tie.map(|it| it.constraint.sql_to_defer()).unwrap_or_default();
+                    let sql = self.rows[&places[0]].tie.map_or_default(|it| it.constraint.sql_to_defer());
                     let help = format!("rows exchange their values, and are held until you run: {sql}");
                     return Ok(Some(self.obstacle(places[0], &help)));
                 }

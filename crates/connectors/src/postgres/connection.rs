@@ -131,7 +131,7 @@ fn is_tls_refused(error: &Error) -> bool {
 /// Returns an error with its causes, on one line.
 pub(super) fn describe(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
-        let detail = error.detail().map(|detail| format!(": {}", detail.trim_end_matches('.'))).unwrap_or_default();
+        let detail = error.detail().map_or_default(|detail| format!(": {}", detail.trim_end_matches('.')));
         return format!("{}{detail} (SQLSTATE {})", error.message(), error.code().code());
     }
     let causes = std::iter::successors(error.source(), |&cause| cause.source());

@@ -208,7 +208,7 @@ fn deletion(table: &str, columns: &[&TableColumn], key: &[usize], has_null_keys:
 fn missing_columns(table: &str, missing: &[&Column], columns: &[TableColumn]) -> String {
     let name = |column: &&Column| {
         let nearest = squall_types::nearest(&column.name, columns.iter().map(|column| column.name.as_str()));
-        let hint = nearest.map(|nearest| format!(" (the nearest is {})", quote(nearest))).unwrap_or_default();
+        let hint = nearest.map_or_default(|nearest| format!(" (the nearest is {})", quote(nearest)));
         format!("{}{hint}", quote(&column.name))
     };
     let names: Vec<_> = missing.iter().map(name).collect();

@@ -170,7 +170,7 @@ impl Url {
 
         // A standby's refusal says less than a primary that cannot be reached, and that less than a wrong password.
         let weight = |fault: &&Fault| (fault.is_setup, fault.kind != ProblemKind::Refused);
-        let kind = faults.iter().max_by_key(weight).map(|fault| fault.kind.clone()).unwrap_or_default();
+        let kind = faults.iter().max_by_key(weight).map_or_default(|fault| fault.kind.clone());
 
         let mut causes: Vec<_> = faults.into_iter().map(|fault| fault.message).collect();
         causes.dedup();

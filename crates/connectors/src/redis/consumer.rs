@@ -536,7 +536,7 @@ impl Consumer {
     }
 
     fn push(&self, id: &str, fields: &[Value], buffer: &mut Vec<u8>, chunk: &mut Chunk) {
-        let pairs = fields.chunks_exact(2).filter_map(|pair| match pair {
+        let pairs = fields.as_chunks::<2>().0.iter().filter_map(|pair| match pair {
             [Value::BulkString(name), Value::BulkString(value)] => Some((&name[..], &value[..])),
             _ => None,
         });

@@ -93,7 +93,7 @@ impl Reader {
         }
 
         let channel = timeout(SILENCE, master.connect()).await.map_err(silent)?.map_err(|error| {
-            let cause = causes(&error).last().map(ToString::to_string).unwrap_or_default();
+            let cause = causes(&error).last().map_or_default(ToString::to_string);
             let message = format!("cannot connect to the master at {host}:{port}: {cause}");
             Fault::new(connect_kind(&error, unreachable(host, port)), message)
         })?;

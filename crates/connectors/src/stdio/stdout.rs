@@ -105,7 +105,7 @@ impl Sink for Stdout {
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
-        self.buffer = self.encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+        self.buffer = self.encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
         self.flush()
     }
 

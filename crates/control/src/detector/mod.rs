@@ -241,7 +241,7 @@ impl Detector {
 
     /// Returns the worker's slots whose process is lost and has no daemon to restart it.
     pub fn lost(&self, worker: &WorkerName) -> BTreeSet<u16> {
-        self.monitors.get(worker).map(|monitor| monitor.lost().clone()).unwrap_or_default()
+        self.monitors.get(worker).map_or_default(|monitor| monitor.lost().clone())
     }
 
     /// Returns the number and total length of the detector's stalls.

@@ -12,7 +12,7 @@ pub fn of_slot(state: &State, slot: &SlotId, name: &TopologyName, reports: &Slot
     let topology = state.topology(name)?;
     let places = topology.assignment().into_iter().flat_map(|assignment| &assignment.places);
     let assigned = places.filter(|(_, place)| *place == slot).map(|(executor, _)| *executor);
-    let leaving = state.migration(name).map(|it| untransferred(it, topology, slot, reports)).unwrap_or_default();
+    let leaving = state.migration(name).map_or_default(|it| untransferred(it, topology, slot, reports));
     loss(topology, slot, assigned.chain(leaving))
 }
 

@@ -126,7 +126,7 @@ impl UpgradeView<'_> {
 
     /// Returns the step that rolls the upgrade back because `slot` has not completed its part in time.
     fn late(&self, slot: &SlotId, version: &Deployed) -> UpgradeStep {
-        let text = (self.report)(slot, version).map(|report| report.text).unwrap_or_default();
+        let text = (self.report)(slot, version).map_or_default(|report| report.text);
         UpgradeStep::Undo(RollbackReason::Late { slot: slot.clone(), message: Line::lossy(&text) })
     }
 

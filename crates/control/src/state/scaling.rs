@@ -89,7 +89,7 @@ impl State {
     /// Returns `true` if a rebalance sets the parallelism of a component that the leader may change too.
     pub fn overrules_autoscaling(&self, rebalance: &Rebalance) -> bool {
         let topology = self.topology(&rebalance.name).filter(|_| self.level >= Supported::AUTOSCALING);
-        let policy = topology.map(|it| self.scaling_policy(it)).unwrap_or_default();
+        let policy = topology.map_or_default(|it| self.scaling_policy(it));
         policy.is_active() && rebalance.parallelism.keys().any(|id| policy.ranges.contains_key(id))
     }
 

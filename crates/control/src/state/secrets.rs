@@ -96,7 +96,7 @@ impl State {
 
         let old = self.secrets().get(name);
         let is_same_value = old.is_some_and(|old| old.sealed == sealed);
-        let old_topologies = old.map(|old| old.topologies.clone()).unwrap_or_default();
+        let old_topologies = old.map_or_default(|old| old.topologies.clone());
         if is_same_value && old_topologies == *topologies {
             return Ok(false);
         }

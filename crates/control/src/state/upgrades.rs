@@ -122,7 +122,7 @@ impl State {
     /// Returns a topology's next version number.
     pub fn next_version(&self, deployed: &Deployed) -> TopologyVersion {
         let rolled_back = self.upgrades.rolled_back.get(&deployed.name).copied().unwrap_or_default();
-        let standby = self.standby(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
+        let standby = self.standby(&deployed.name).map_or_default(|it| it.other.current.version);
         deployed.current.version.max(rolled_back).max(standby).next()
     }
 
@@ -411,7 +411,7 @@ impl State {
                 Vec::new()
             }
             Some(Stage::Wait) => {
-                let version = self.topologies.get(name).map(|it| it.current.version).unwrap_or_default();
+                let version = self.topologies.get(name).map_or_default(|it| it.current.version);
                 let what = self.upgrade_event(name, version, Some(UpgradeStep::Finish), None);
                 self.drop_standby(name);
                 what.into_iter().collect()

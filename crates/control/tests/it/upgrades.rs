@@ -422,7 +422,7 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
         13 => kill("words", 0),
         14 => Command::FinishKill(name("words")),
         15 => {
-            let parent = log.state.topology(&name("words")).map(squall_control::Deployed::parent).unwrap_or_default();
+            let parent = log.state.topology(&name("words")).map_or_default(squall_control::Deployed::parent);
             Command::Advance { name: name("words"), parent, to: Advance::Finish }
         }
         16 => with_package("words", package, false),

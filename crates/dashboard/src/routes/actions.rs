@@ -196,9 +196,9 @@ impl Action {
                 ("rebalance", counts.chain(evenly.then(|| " --evenly".to_owned())).collect())
             }
             Self::Rollback { version, .. } => {
-                ("rollback", version.filter(|it| *it > 0).map(|it| format!("@{it}")).unwrap_or_default())
+                ("rollback", version.filter(|it| *it > 0).map_or_default(|it| format!("@{it}")))
             }
-            Self::Kill { wait_ms, .. } => ("kill", wait_ms.map(|ms| format!(" --after {ms}ms")).unwrap_or_default()),
+            Self::Kill { wait_ms, .. } => ("kill", wait_ms.map_or_default(|ms| format!(" --after {ms}ms"))),
             Self::Restart { .. } => ("restart", String::new()),
             Self::LogLevel { level, .. } => ("log-level", format!(" {}", level.name())),
             Self::Drain { .. } => ("drain", String::new()),

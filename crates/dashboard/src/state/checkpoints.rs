@@ -52,7 +52,7 @@ impl CheckpointLog {
     }
 
     pub fn history(&self, topology: &str) -> CheckpointHistory {
-        self.0.get(topology).map(|(history, _)| history.clone()).unwrap_or_default()
+        self.0.get(topology).map_or_default(|(history, _)| history.clone())
     }
 }
 

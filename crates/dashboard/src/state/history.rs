@@ -32,7 +32,7 @@ impl Default for Reading {
 impl Reading {
     fn of(value: impl Into<Option<f64>>) -> Self {
         // Adding zero turns the negative zero of an empty sum positive.
-        value.into().map(|value| Self(value as f32 + 0.0)).unwrap_or_default()
+        value.into().map_or_default(|value| Self(value as f32 + 0.0))
     }
 
     fn quantile(spread: &Spread, share: f64) -> Self {

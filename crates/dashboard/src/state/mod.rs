@@ -230,7 +230,7 @@ impl Sampler {
     }
 
     fn track(&self, trackers: &mut Trackers, sample: Option<&Sample>, at_ms: u64, is_step: bool) {
-        let current = sample.map(Sample::current_slots).unwrap_or_default();
+        let current = sample.map_or_default(Sample::current_slots);
         if let Some(sample) = sample {
             let exists = |name: &str| sample.summaries.iter().any(|it| it.name == name);
             let public = without_rows(&sample.slots);
@@ -244,7 +244,7 @@ impl Sampler {
         trackers.public.live.take(without_rows(&current));
         trackers.whole.live.take(current);
         if is_step {
-            trackers.stepped.take(sample.map(|it| it.slots.clone()).unwrap_or_default());
+            trackers.stepped.take(sample.map_or_default(|it| it.slots.clone()));
             let topologies = rates::topologies(&trackers.stepped);
             self.recorder.lock().record(at_ms, &topologies, sample.unwrap_or(&Sample::default()));
         }

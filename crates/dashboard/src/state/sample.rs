@@ -148,7 +148,7 @@ fn hide_keys(v1::Scaling { topology, advice, .. }: &mut v1::Scaling) {
 async fn stats(channel: &Channel) -> Vec<v1::SlotStats> {
     let mut request = Request::new(v1::StatsRequest::default());
     request.set_timeout(STATS_TIMEOUT);
-    channel.topologies().stats(request).await.map(|it| it.into_inner().slots).unwrap_or_default()
+    channel.topologies().stats(request).await.map_or_default(|it| it.into_inner().slots)
 }
 
 /// Reads the topologies that still exist.

@@ -46,7 +46,7 @@ impl Snapshot {
 
             let (rejected, rejected_per_s) = rates.map(|it| smoother.rejected(it)).unzip();
             let lags = rates.iter().flat_map(|it| &it.components).filter_map(rates::Component::lag);
-            let total = rates.map(Point::of_topology).unwrap_or_default();
+            let total = rates.map_or_default(Point::of_topology);
             overviews.push(TopologyOverview {
                 summary: summary.into(),
                 emitted_per_s: total.emitted.get().map(f64::from),
@@ -112,7 +112,7 @@ fn checkpoints(slots: &[v1::SlotStats], topology: &str) -> Option<Checkpoints> {
 
 /// Returns the slots of a topology, including those of a standby version.
 fn assignments(topology: &v1::Topology, workers: &[v1::Worker]) -> Vec<Assignment> {
-    let name = topology.summary.as_ref().map(|it| it.name.clone()).unwrap_or_default();
+    let name = topology.summary.as_ref().map_or_default(|it| it.name.clone());
     let standby = topology.beside.iter().map(|it| (&it.executors, &it.slots));
     let mut found = BTreeMap::new();
     for (executors, statuses) in [(&topology.executors, &topology.slots)].into_iter().chain(standby) {

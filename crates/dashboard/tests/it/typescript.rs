@@ -12,7 +12,7 @@ export type Json = null | boolean | number | string | Json[] | { [key: string]: 
 ";
 
 fn comment(schema: &Value, indent: &str) -> String {
-    schema["description"].as_str().map(|it| format!("{indent}/** {} */\n", it.replace('\n', " "))).unwrap_or_default()
+    schema["description"].as_str().map_or_default(|it| format!("{indent}/** {} */\n", it.replace('\n', " ")))
 }
 
 /// Returns the alternatives of a schema's type.

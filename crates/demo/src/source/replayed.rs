@@ -300,7 +300,7 @@ impl<S: Source> Source for Replayed<S> {
         }
         let wait = self.release(&mut batch, now);
         let seconds = wait.map(|wait| wait.as_secs()).filter(|seconds| *seconds > 0);
-        self.reports().next_post.set(&seconds.map(|seconds| format!("{seconds} s")).unwrap_or_default());
+        self.reports().next_post.set(&seconds.map_or_default(|seconds| format!("{seconds} s")));
         let position = self.advance(position, batch.len() as u64);
         self.split = Some((split, position.clone()));
         if batch.records() > 0 {

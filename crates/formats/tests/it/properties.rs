@@ -31,7 +31,7 @@ proptest! {
             let declared = json!({ "format": name, "fields": fields });
             let columns = options(declared.clone()).check().unwrap();
             let encoder = Encoder::new(&EncodeOptions::new(format), &columns).unwrap();
-            let mut bytes = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+            let mut bytes = encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
             written.iter().for_each(|row| encoder.line(row, &mut bytes).unwrap());
             let batch = read_in_pieces(&mut decoder(declared), &bytes, piece).unwrap();
             prop_assert_eq!(batch.rows().collect::<Vec<_>>(), written.iter().map(Vec::as_slice).collect::<Vec<_>>());

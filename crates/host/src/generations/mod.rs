@@ -132,7 +132,7 @@ impl Generations {
         let failures = status.failures();
         (beat.done_version, beat.upgraded) = (status.done.get(), status.upgraded.get());
         (beat.misread, beat.failed_generations) = (status.misread.clone(), failures.by_components);
-        crate::stats::add_unreached(beat, self.slot().map(Slot::unreached).unwrap_or_default());
+        crate::stats::add_unreached(beat, self.slot().map_or_default(Slot::unreached));
         if let Some(failure) = failures.last.filter(|_| beat.text.is_empty() && !self.stopping) {
             beat.text = format!("rolled back: {}", failure.brief());
         }

@@ -168,7 +168,7 @@ impl Status {
 
     /// Returns the coordinator's warnings.
     pub(super) fn warnings(&self) -> Vec<Issue> {
-        self.checkpoints().map(|stats| stats.warnings().collect()).unwrap_or_default()
+        self.checkpoints().map_or_default(|stats| stats.warnings().collect())
     }
 
     /// Returns the statistics, if this slot is the coordinator.

@@ -38,8 +38,7 @@ impl Formation for FormationService {
             Leader::Unknown => String::new(),
         });
         let asked_by_leader = core.filter(|core| core.is_led_by(asker));
-        let PendingReports { denials, wanted, lost } =
-            asked_by_leader.map(|core| PendingReports::of(core)).unwrap_or_default();
+        let PendingReports { denials, wanted, lost } = asked_by_leader.map_or_default(|core| PendingReports::of(core));
         let knows_you = status.as_ref().zip(asker).is_some_and(|(status, asker)| status.members.get(asker).is_some());
         let undecided = status.as_ref().is_some_and(squall_raft::Status::is_undecided);
         // Use the replicated state, which follows a member that moves. Raft keeps the address that the member joined
@@ -49,7 +48,7 @@ impl Formation for FormationService {
             let there = state.members().values().find(|it| it.membership.address.as_str() == request.get_ref().address);
             there.map(|it| it.membership.name.to_string())
         });
-        let shortfall = core.map(|core| core.shortfalls.of(core.local.id)).unwrap_or_default();
+        let shortfall = core.map_or_default(|core| core.shortfalls.of(core.local.id));
         Ok(Response::new(internal::Identity {
             name: self.local.name.to_string(),
             address: self.local.address.clone(),
@@ -66,8 +65,8 @@ impl Formation for FormationService {
             member_there: member_there.unwrap_or_default(),
             undecided,
             now_ms: core.map_or(0, |core| core.env.clock.now().get()),
-            certificate_issues: core.map(|core| crate::health::certificates::own(core)).unwrap_or_default(),
-            result_issues: core.map(|core| core.results.own_issues()).unwrap_or_default(),
+            certificate_issues: core.map_or_default(|core| crate::health::certificates::own(core)),
+            result_issues: core.map_or_default(|core| core.results.own_issues()),
             epoch: core.map_or(0, |core| core.read().epoch().get()),
             missing_checkpoint_files: shortfall.missing_files,
             is_disk_low: shortfall.is_disk_low,

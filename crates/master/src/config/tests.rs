@@ -20,7 +20,7 @@ fn loaded(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> E
 fn refused(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Vec<String> {
     let errors = load::<MasterConfig>(&layers(file, environment, flags), Some("/data".into())).unwrap_err();
     let describe = |error: &ConfigError| {
-        let source = std::error::Error::source(error).map(|source| format!(": {source}")).unwrap_or_default();
+        let source = std::error::Error::source(error).map_or_default(|source| format!(": {source}"));
         format!("{} {error}{source}; {}", error.code(), error.next_step())
     };
     errors.iter().map(describe).collect()

@@ -461,7 +461,7 @@ impl ClusterSnapshot<'_> {
 
         v1::Worker {
             usage: daemon.and_then(|it| it.usage.clone()),
-            release: daemon.map(|it| it.release.clone()).unwrap_or_default(),
+            release: daemon.map_or_default(|it| it.release.clone()),
             name: name.to_string(),
             state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.status)).into(),
             admin: match worker.admin {
@@ -472,7 +472,7 @@ impl ClusterSnapshot<'_> {
             zone: registration.zone.to_string(),
             tags: tags().filter(|tag| platforms::host_of(tag).is_none()).map(str::to_owned).collect(),
             platform: tags().find_map(platforms::host_of).map_or_else(String::new, |host| host.to_string()),
-            stopping: self.view.map(|view| progress::stopping(self.state, view, name)).unwrap_or_default(),
+            stopping: self.view.map_or_default(|view| progress::stopping(self.state, view, name)),
             address: registration.address.to_string(),
             slots: registration.slots.into(),
             slots_used: count(self.state.slots_on(name).count()),

@@ -90,7 +90,7 @@ fn rejecting(deployed: &Deployed, progress: &VersionProgress) -> Option<v1::Conc
 /// Describes the furthest downstream bolt that takes none of its queued rows. This detects a stall in a topology
 /// without acks.
 fn stuck(version: &Deployed, progress: &VersionProgress) -> Option<String> {
-    let checked = Some(version.shape().checked()).filter(|_| ack_deadline(version).is_none())?;
+    let checked = ack_deadline(version).is_none().then_some(version.shape().checked())?;
     let deadline = checked.topology().message_timeout.max(MIN_PENDING);
     if waits_for_slow_sink(progress, deadline) {
         return None;

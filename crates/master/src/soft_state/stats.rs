@@ -42,7 +42,7 @@ impl Stats {
         if let Some(report) = reported.at(&slot).filter(|report| report.incarnation == stats.incarnation) {
             let (topology, place) = (report.topology.clone(), Some(convert::slot(&slot)));
             let before = self.0.remove(&slot).filter(|it| it.stats.incarnation == stats.incarnation);
-            let (before, mut history) = before.map(|it| (Some(Mark::of(&it.stats)), it.history)).unwrap_or_default();
+            let (before, mut history) = before.map_or_default(|it| (Some(Mark::of(&it.stats)), it.history));
             history.add(at, &stats);
             let stats = v1::SlotStats { slot: place, topology, ..stats };
             self.0.insert(slot, Sample { stats, at, before, version: report.topology_version.get(), history });

@@ -189,7 +189,7 @@ impl InOrder {
         };
         let entries = self.partitions.load(&self.unlimited, key, &start..&end, out)?;
 
-        let mut past = self.progress.get_mut(out, key)?.map(|it| std::mem::take(&mut it.past)).unwrap_or_default();
+        let mut past = self.progress.get_mut(out, key)?.map_or_default(|it| std::mem::take(&mut it.past));
         let mut loaded = kept.filter(|_| last.is_some()).unwrap_or_else(|| Loaded::new(&self.over, &past));
         for Entry { row, copies } in entries.into_values() {
             loaded.rows.extend(repeat_n(row, copies as usize));

@@ -91,7 +91,7 @@ impl Marks {
 impl Marked {
     /// Returns the latest start.
     pub fn start(&self) -> Start {
-        self.marks.last().map(|mark| mark.start.clone()).unwrap_or_default()
+        self.marks.last().map_or_default(|mark| mark.start.clone())
     }
 
     /// Adds the rows from the latest start on. Returns `None` if too little memory is free.

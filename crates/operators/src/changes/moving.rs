@@ -175,7 +175,7 @@ impl Moving {
 
         match Removable::new(aggregate) {
             Some(mut state) => {
-                for argument in past.map(Accumulator::arguments).unwrap_or_default() {
+                for argument in past.map_or_default(Accumulator::arguments) {
                     state.add(aggregate, &argument, 1);
                 }
                 State::Removable(state)

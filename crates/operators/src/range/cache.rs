@@ -156,7 +156,7 @@ impl RangeIndexes {
         }
 
         let Some(index) = &known.index else { return Ok(None) };
-        let mut found = interval(range).map(|it| index.rows.overlapping(&it)).unwrap_or_default();
+        let mut found = interval(range).map_or_default(|it| index.rows.overlapping(&it));
         if found.len() * MIN_SELECTIVITY > index.rows.len() {
             return Ok(None);
         }

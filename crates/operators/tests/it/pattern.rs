@@ -69,7 +69,7 @@ fn match_from(specs: &[Spec], rows: &[(i64, i64)], start: usize, within: i64) ->
         Some(value) => rows[row].0 == value,
         None => before.is_none_or(|before| rows[row].0 > rows[before].0),
     };
-    let (mut taken, mut first) = (Vec::<Vec<usize>>::new(), Some(start).filter(|_| fits(&specs[0], None, start)));
+    let (mut taken, mut first) = (Vec::<Vec<usize>>::new(), fits(&specs[0], None, start).then_some(start));
     for (index, spec) in specs.iter().enumerate() {
         let before = taken.last().and_then(|rows| rows.last().copied());
         let mut own: Vec<_> = (first?..end).filter(|row| fits(spec, before, *row)).take(spec.times).collect();

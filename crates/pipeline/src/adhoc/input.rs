@@ -134,7 +134,7 @@ impl Input {
     /// the values of the others are not examined.
     pub fn read_rest(&mut self, used: Option<&BTreeSet<usize>>, proceed: &dyn Fn(u64) -> bool) -> Result<bool, String> {
         let Some((path, mut hints)) = self.unread.take() else { return Ok(false) };
-        hints.unused = used.map(|used| self.unread_headings(used)).unwrap_or_default();
+        hints.unused = used.map_or_default(|used| self.unread_headings(used));
         *self = Self::read(self.id.clone(), &path, &hints, proceed)?;
         Ok(true)
     }

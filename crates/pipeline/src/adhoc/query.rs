@@ -373,7 +373,7 @@ impl AdHocQuery {
         let edits = self.edits(true, true);
         let components = self.check(&edits, false)?.explain().components;
         let plan = components.into_iter().find(|it| it.name == self.ids[0]).and_then(|it| it.plan).unwrap_or_default();
-        let last = edits.cut.map(|cut| format!("On output: {}\n", &self.statement.sql[cut])).unwrap_or_default();
+        let last = edits.cut.map_or_default(|cut| format!("On output: {}\n", &self.statement.sql[cut]));
         Ok(format!("{last}{}\n", plan.trim_end()))
     }
 

@@ -52,7 +52,7 @@ impl Pipeline {
         self.hash_options(component.section(), &component.id, &mut hash);
 
         let options = self.options_of(component.section(), &component.id).filter(|_| component.section() == "bolt");
-        let texts = options.map(sql_texts).unwrap_or_default();
+        let texts = options.map_or_default(sql_texts);
         if let Kind::Query { tables, .. } = &component.kind {
             let names: Vec<_> =
                 component.inputs.iter().map(|it| owner(it)).chain(tables.iter().map(|it| &**it)).collect();

@@ -35,7 +35,7 @@ fn first_of(columns: &[Column], data_type: DataType) -> Option<&str> {
 /// Returns a heading such as `Average price per hour, by shop`.
 fn line_title(measure: Option<&str>, unit: &str, series: Option<&str>) -> String {
     let subject = measure.map_or_else(|| "Records".to_owned(), |name| format!("Average {name}"));
-    let series = series.map(|name| format!(", by {name}")).unwrap_or_default();
+    let series = series.map_or_default(|name| format!(", by {name}"));
     format!("{subject} per {unit}{series}")
 }
 
@@ -94,7 +94,7 @@ impl Profile {
                 keys.extend(series.map(|(name, _)| identifier(name)));
                 filter = format!("\nWHERE {} IS NOT NULL", identifier(time));
                 let title = line_title(measure, unit, series.map(|(name, _)| name));
-                let series = series.map(|(name, _)| format!("series = {}\n", string(name))).unwrap_or_default();
+                let series = series.map_or_default(|(name, _)| format!("series = {}\n", string(name)));
                 (title, format!("type = \"line\"\nx = {}\ny = {}\n{series}", string(&x), string(y)))
             }
             (None, Some(label)) => {

@@ -129,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Queues an error. `position` counts characters from 1.
     pub fn put_error(&mut self, severity: &str, error: &Error, position: Option<usize>) {
         let message = format!("{}: {error}", error.code());
-        let position = position.map(|position| position.to_string()).unwrap_or_default();
+        let position = position.map_or_default(|position| position.to_string());
         let fields = [
             (b'S', severity),
             (b'V', severity),

@@ -44,7 +44,7 @@ pub(crate) enum Command {
 
 impl Command {
     pub(super) fn parse(tokens: &Tokens) -> Result<Self> {
-        let word = |at: usize| tokens.name(at).map(|name| name.text).unwrap_or_default();
+        let word = |at: usize| tokens.name(at).map_or_default(|name| name.text);
         let has = |wanted: &str| (0..tokens.len()).any(|at| tokens.is(at, &[wanted]));
 
         Ok(match word(0).as_str() {

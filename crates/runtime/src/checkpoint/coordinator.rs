@@ -198,7 +198,7 @@ impl Coordinator {
                 has_committed_restored: is_committed.into(),
                 ..Shared::default()
             })),
-            results: claim.restored().map(|manifest| manifest.results.clone()).unwrap_or_default(),
+            results: claim.restored().map_or_default(|manifest| manifest.results.clone()),
             follows_input: topology
                 .components()
                 .iter()

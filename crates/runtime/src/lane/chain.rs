@@ -581,7 +581,7 @@ impl Chain {
 
     /// Returns the key groups in which a task has state.
     pub fn held_groups(&mut self, task: TaskId) -> BTreeSet<KeyGroup> {
-        self.find(task).map(|(node, index)| node.tasks[index].state().held_groups()).unwrap_or_default()
+        self.find(task).map_or_default(|(node, index)| node.tasks[index].state().held_groups())
     }
 
     /// Cleans up and removes a bolt's task that has moved away.

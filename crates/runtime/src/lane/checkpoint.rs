@@ -320,7 +320,7 @@ impl<H: Head> Lane<H> {
         state.stored.set_now(now);
         let sealed = guarded(state, |state| state.stored.seal())?;
         node.publish_state(index);
-        let interval = checkpoints.topology.topology().checkpoints.as_ref().map(|it| it.interval).unwrap_or_default();
+        let interval = checkpoints.topology.topology().checkpoints.as_ref().map_or_default(|it| it.interval);
         checkpoints.participant.report(LaneReport::Runs(Box::new(SealedTask {
             id: checkpoints.participant.generation().id(number),
             task,

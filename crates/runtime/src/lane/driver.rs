@@ -182,6 +182,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Prepares the chained bolts, then the head.
+    #[expect(clippy::result_large_err, reason = "a lane is prepared once")]
     pub async fn prepare(&mut self) -> Prepared {
         for node in &mut self.chain.nodes {
             let _call = self.control.health.enter(&node.component, Stage::Prepare);

@@ -41,7 +41,7 @@ impl<H: Head> Lane<H> {
 
         // A bolt that holds a row keeps its own lane from noticing the outage.
         let since = progress.and_then(|it| it.outage_since).filter(|_| is_cut_off);
-        let time = self.chain.run.clock.now() - since.map(|since| since.elapsed()).unwrap_or_default();
+        let time = self.chain.run.clock.now() - since.map_or_default(|since| since.elapsed());
         for cell in self.chain.nodes.iter_mut().flat_map(|node| &mut node.tasks) {
             cell.state.stored.set_paused(is_paused, time);
         }

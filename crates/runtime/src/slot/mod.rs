@@ -411,7 +411,7 @@ impl Slot {
 
     /// Describes the peers that have been unreachable for several seconds, with address and cause.
     pub fn unreached(&self) -> Vec<(SlotId, String)> {
-        self.peers.as_ref().map(|peers| peers.common.unreached().describe(Instant::now())).unwrap_or_default()
+        self.peers.as_ref().map_or_default(|peers| peers.common.unreached().describe(Instant::now()))
     }
 
     /// Returns the problems that the slot reports to its worker.
@@ -422,7 +422,7 @@ impl Slot {
 
     /// Returns counts of the traffic to and from other slots.
     pub fn traffic(&self) -> Traffic {
-        self.peers.as_ref().map(|peers| peers.common.counts.read()).unwrap_or_default()
+        self.peers.as_ref().map_or_default(|peers| peers.common.counts.read())
     }
 
     /// Returns a counter that changes with every message, or `None` while rows are in flight.

@@ -254,7 +254,7 @@ impl Registry {
     /// A component's tasks.
     pub fn tasks_of(&self, component: &str) -> Vec<TaskId> {
         let index = self.topology.index_of(&component.into());
-        index.map(|index| self.topology.tasks_of(index).iter().collect()).unwrap_or_default()
+        index.map_or_default(|index| self.topology.tasks_of(index).iter().collect())
     }
 
     /// Returns the current metrics.

@@ -186,7 +186,7 @@ pub(crate) fn parse(text: &str) -> Eval<Decimal> {
     match text.parse() {
         Ok(number) => Ok(number),
         Err(DecimalError::TooLong) => {
-            let number = Some(text).filter(|_| text.len() <= MAX_PARSED_DIGITS).and_then(|text| text.parse().ok());
+            let number = (text.len() <= MAX_PARSED_DIGITS).then_some(text).and_then(|text| text.parse().ok());
             let is_moderate = |it: &BigDecimal| it.fractional_digit_count().unsigned_abs() <= MAX_PARSED_DIGITS as u64;
             fit(&number.filter(is_moderate).ok_or_else(overflow)?)
         }

@@ -76,7 +76,7 @@ pub(super) fn call_generic(name: &str, args: &[Operand], span: Span) -> Option<R
         _ if !args.iter().any(|arg| matches!(arg.ty, Type::Array(_))) => return None,
         ("cardinality" | "array_length" | "[]", [list, rest @ ..]) => {
             let item = list.ty.item()?;
-            call([&[retyped(list, Type::List)], rest].concat(), Some(item).filter(|_| name == "[]"))
+            call([&[retyped(list, Type::List)], rest].concat(), (name == "[]").then_some(item))
         }
         ("array_max" | "array_min", [list]) => call(vec![retyped(list, Type::List)], list.ty.item()),
         ("array_distinct" | "array_slice" | "SLICE", [list, rest @ ..]) => {
@@ -85,7 +85,7 @@ pub(super) fn call_generic(name: &str, args: &[Operand], span: Span) -> Option<R
         ("@>" | "<@" | "&&" | "||", [_, _]) => {
             let mut lists = args.to_vec();
             unify(&mut lists, &format!("`{name}`")).and_then(|ty| {
-                call(lists.iter().map(|list| retyped(list, Type::List)).collect(), Some(ty).filter(|_| name == "||"))
+                call(lists.iter().map(|list| retyped(list, Type::List)).collect(), (name == "||").then_some(ty))
             })
         }
         ("array_position", [list, item]) => with_item(list.clone(), item.clone())

@@ -130,7 +130,7 @@ impl Planner<'_> {
     fn exclude(&mut self, call: &ast::Function, entries: &mut Vec<Entry<'_>>, first: usize, relation: &Relation) {
         let ast::FunctionArguments::List(list) = &call.args else { return };
         for argument in &list.args {
-            let columns = positional(argument).and_then(as_name).map(|name| relation.matches(name)).unwrap_or_default();
+            let columns = positional(argument).and_then(as_name).map_or_default(|name| relation.matches(name));
             let mut listed = entries.split_off(first.min(entries.len()));
             let before = listed.len();
             listed.retain(|entry| !matches!(entry, Entry::Column(column, _) if columns.contains(column)));

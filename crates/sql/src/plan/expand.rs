@@ -82,7 +82,7 @@ impl Planner<'_> {
         for call in &calls {
             let arguments = self.check(clauses::call(as_call(call, &[WATERMARK])?))?.arguments;
             let name = if let [only] = arguments { positional(only).and_then(as_name) } else { None };
-            let columns = name.map(|name| rows.relation.matches(name)).unwrap_or_default();
+            let columns = name.map_or_default(|name| rows.relation.matches(name));
             if !matches!(columns.as_slice(), [time] if rows.relation.fields[*time].time.is_event_time()) {
                 let help = "set event_time on the source, and pass that column";
                 return self.fail(error("current_watermark needs the event time of its rows", call.span()).help(help));

@@ -242,7 +242,7 @@ impl Planner<'_> {
             let is_exact = function.argument().and_then(Item::as_column).is_some_and(|it| context.is_exact(it));
             let is_exact = is_exact
                 || matches!(&function, OverCall::Aggregate(call, _, item) if calls::is_exact_spread(call, item, env));
-            let narrow = function.argument().map(|item| item.narrow(&|it| context.narrow(it))).unwrap_or_default();
+            let narrow = function.argument().map_or_default(|item| item.narrow(&|it| context.narrow(it)));
             let derived = context.derive(&syntax, data_type, is_local);
             context.derived[derived].narrow = narrow;
             context.derived[derived].is_exact = is_exact && data_type == DataType::Float;

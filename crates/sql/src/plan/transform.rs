@@ -245,7 +245,7 @@ impl Item {
             Self::Column(column) => of_column(*column),
             Self::Expr(expr) => expr.narrow(),
             Self::Filtered(_, item) | Self::Number(_, item) => item.narrow(of_column),
-            Self::Packed(items, _) => items.first().map(|item| item.narrow(of_column)).unwrap_or_default(),
+            Self::Packed(items, _) => items.first().map_or_default(|item| item.narrow(of_column)),
             _ => Narrow::None,
         }
     }

@@ -188,7 +188,7 @@ impl Planner<'_> {
                 ast::Expr::Value(value) if value.value == ast::Value::Null => Vec::new(),
                 key => vec![rows.relation.canonical(key)],
             });
-        let qualifier = rows.relation.fields.first().map(|field| field.qualifier.clone()).unwrap_or_default();
+        let qualifier = rows.relation.fields.first().map_or_default(|field| field.qualifier.clone());
         self.add_window(rows, (function, &qualifier), Some(time), &values[1..], is_grouped)
     }
 
@@ -268,7 +268,7 @@ impl Planner<'_> {
         let is_timed = time.is_none_or(|time| rows.plan.times[time].is_event_time());
         let time = time.unwrap_or(0);
 
-        let narrow = rows.relation.fields.get(time).map(|field| field.narrow).unwrap_or_default();
+        let narrow = rows.relation.fields.get(time).map_or_default(|field| field.narrow);
         let narrow = bound_type(narrow, &self.catalog.env);
         if let Some(zone) = self.catalog.env.functions.zone.as_ref().filter(|_| matches!(narrow, Narrow::Instant(_))) {
             let is_aligned = match &shape {

@@ -404,6 +404,6 @@ impl BoltHarness {
 
     /// Returns the bolt's user-defined metrics.
     pub fn metrics(&self) -> UserSnapshot {
-        self.running.as_ref().map(BoltDriver::user_metrics).unwrap_or_default()
+        self.running.as_ref().map_or_default(BoltDriver::user_metrics)
     }
 }

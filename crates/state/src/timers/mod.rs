@@ -102,7 +102,7 @@ impl Queue {
 
     /// Finds the groups that have timers.
     fn load(&mut self, tree: &Tree) -> Result {
-        let mut next = Some(0).filter(|_| !self.is_loaded && tree.may_have(self.table));
+        let mut next = (!self.is_loaded && tree.may_have(self.table)).then_some(0);
         if next.is_some() {
             tree.prefetch_table(self.table);
         }

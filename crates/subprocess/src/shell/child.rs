@@ -78,7 +78,7 @@ impl Launcher {
 
     /// Starts a child and sends the handshake. It does not wait for the answer.
     pub fn start(&self) -> Result<Child, ChildError> {
-        let program = self.command.first().map(|it| it.display().to_string()).unwrap_or_default();
+        let program = self.command.first().map_or_default(|it| it.display().to_string());
         let mut child = self.spawn(&program).map_err(|error| ChildError::Spawn { program, error })?;
         let mut outbox = Outbox::default();
         outbox.json(&self.handshake);
@@ -236,7 +236,7 @@ impl Child {
             Err(RecvTimeoutError::Timeout) => Ok(None),
             Err(RecvTimeoutError::Disconnected) => {
                 let error = self.last_error.as_ref().and_then(|error| error.lines().last());
-                let error = error.map(|line| format!("; its last error was: {line}")).unwrap_or_default();
+                let error = error.map_or_default(|line| format!("; its last error was: {line}"));
                 Err(ChildError::Lost(format!("ended with {}{error}", self.process.finish())))
             }
         }

@@ -198,7 +198,7 @@ fn written_before(log: &Path, since_ms: u64) -> u64 {
     };
     let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_le_bytes);
     let bytes = if since_ms > 0 { read().unwrap_or_default() } else { Vec::new() };
-    let timestamps = bytes.chunks_exact(16).map(|it| (number(&it[..8]), number(&it[8..])));
+    let timestamps = bytes.as_chunks::<16>().0.iter().map(|it| (number(&it[..8]), number(&it[8..])));
     timestamps.take_while(|(at, _)| *at < since_ms).last().map_or(0, |(_, length)| length)
 }
 

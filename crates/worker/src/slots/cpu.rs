@@ -39,7 +39,7 @@ pub(crate) fn of(pid: u32) -> CpuTime {
 
 /// Reads the CPU time of a process's own threads.
 pub(crate) fn without_children(pid: u32) -> Duration {
-    stat(&Path::new("/proc").join(pid.to_string())).map(|(_, own, _)| own).unwrap_or_default()
+    stat(&Path::new("/proc").join(pid.to_string())).map_or_default(|(_, own, _)| own)
 }
 
 /// Measures one process repeatedly. While it is idle, most calls read one file instead of two for each thread.
@@ -71,11 +71,11 @@ impl Sampler {
 
 fn measure(proc: &Path, pid: &str, depth: usize) -> CpuTime {
     let process = proc.join(pid);
-    let total = stat(&process).map(|(_, own, reaped)| own + reaped).unwrap_or_default();
+    let total = stat(&process).map_or_default(|(_, own, reaped)| own + reaped);
     let mut time = CpuTime { total, ..CpuTime::default() };
     for thread in fs::read_dir(process.join("task")).into_iter().flatten().flatten().map(|entry| entry.path()) {
         let reader = stat(&thread).filter(|(name, ..)| READERS.iter().any(|start| name.starts_with(start)));
-        time.readers += reader.map(|(_, own, _)| own).unwrap_or_default();
+        time.readers += reader.map_or_default(|(_, own, _)| own);
         if depth < MAX_DEPTH {
             let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
             for child in children.split_whitespace() {

@@ -288,6 +288,7 @@ struct Supervisor {
     cpu: cpu::Sampler,
 }
 
+#[expect(clippy::large_enum_variant, reason = "an event is handled at once, and never stored")]
 enum SupervisorEvent {
     Ended(String),
     DesiredChanged,

@@ -172,7 +172,7 @@ impl At {
     /// Returns the masters that have a package, according to the index.
     async fn holders(&mut self, id: &str) -> Vec<String> {
         let blobs = self.blobs.list(v1::ListBlobsRequest {}).await.unwrap().into_inner().blobs;
-        blobs.into_iter().find(|blob| blob.id == id).map(|blob| blob.masters).unwrap_or_default()
+        blobs.into_iter().find(|blob| blob.id == id).map_or_default(|blob| blob.masters)
     }
 
     async fn fetches(&mut self, id: &str) -> Result<Vec<u8>, tonic::Status> {

@@ -253,7 +253,7 @@ async fn slots_run_as_another_user_who_sees_nothing_of_the_worker() {
     hermit.goes_on().await;
     let slot = slots.iter().next().expect("it has one");
     let status = std::fs::read_to_string(format!("/proc/{}/status", slot.pid)).expect("it runs");
-    let of = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim).unwrap_or_default();
+    let of = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map_or_default(str::trim);
     assert_eq!((of("Uid:"), of("Gid:")), ("65534\t65534\t65534\t65534", "65534\t65534\t65534\t65534"));
     assert_eq!(of("Groups:"), "");
     // The worker's persisted state contains secrets, and its keys are private.

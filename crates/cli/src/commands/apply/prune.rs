@@ -34,7 +34,7 @@ pub(super) async fn find(
         for change in changes.iter().filter(|change| change.action() != Action::None) {
             let mut shared: Vec<_> = change.targets.iter().filter(|target| old.targets.contains(target)).collect();
             if !shared.is_empty() && change.action() == Action::Update {
-                let before = get(session, &change.name).await.map(|it| it.targets).unwrap_or_default();
+                let before = get(session, &change.name).await.map_or_default(|it| it.targets);
                 shared.retain(|target| !before.contains(target));
             }
 

@@ -153,8 +153,8 @@ impl View for Listing {
             table.row([
                 it.topology.clone(),
                 it.id.clone(),
-                checkpoint.as_ref().map(|it| it.id.number.to_string()).unwrap_or_default(),
-                checkpoint.map(|it| size(it.bytes)).unwrap_or_default(),
+                checkpoint.as_ref().map_or_default(|it| it.id.number.to_string()),
+                checkpoint.map_or_default(|it| size(it.bytes)),
                 utc(it.killed_at_ms),
                 utc(it.expires_at_ms),
             ]);

@@ -69,7 +69,7 @@ impl View for Listing {
             let Checkpoint { id, topology_version: version, taken_at_ms, duration_ms, bytes, .. } = *checkpoint;
             let version = if version == 0 { "-".to_owned() } else { version.to_string() };
             let (age, duration) = (ago(taken_at_ms, self.now), format!("{duration_ms}ms"));
-            let pause = self.pause_ms.filter(|_| reason == "latest").map(|ms| format!("{ms}ms")).unwrap_or_default();
+            let pause = self.pause_ms.filter(|_| reason == "latest").map_or_default(|ms| format!("{ms}ms"));
             let cells = [id.number.to_string(), reason.to_owned(), age, size(bytes), duration, pause, version];
             let extra = [utc(taken_at_ms), id.generation.to_string(), id.lineage.to_string(), self.store.clone()];
             table.row(cells.into_iter().chain(extra.into_iter().filter(|_| wide)));

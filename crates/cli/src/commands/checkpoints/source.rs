@@ -84,7 +84,7 @@ impl SourceArgs {
         let state = topology.summary.map(|summary| summary.state());
         let running = Running { interval: settings.interval, is_active: state == Some(v1::TopologyState::Active) };
         let running =
-            Some(running).filter(|_| !matches!(state, Some(v1::TopologyState::Finished | v1::TopologyState::Restored)));
+            (!matches!(state, Some(v1::TopologyState::Finished | v1::TopologyState::Restored))).then_some(running);
         if let (CheckpointStore::S3(s3), Some(url)) = (&settings.store, settings.store.url()) {
             return Ok(Source {
                 store: bucket(url, s3, self.instance_credentials)?.open(),

@@ -98,8 +98,8 @@ pub(super) fn announce(processes: &[Ready], data_dir: &std::path::Path, output: 
             masters.len(),
             processes.len() - masters.len(),
             data_dir.display(),
-            first.dashboard.as_ref().map(|url| format!("dashboard: {url}\n")).unwrap_or_default(),
-            first.postgres.map(|it| format!("results: psql -h {} -p {}\n", it.ip(), it.port())).unwrap_or_default(),
+            first.dashboard.as_ref().map_or_default(|url| format!("dashboard: {url}\n")),
+            first.postgres.map_or_default(|it| format!("results: psql -h {} -p {}\n", it.ip(), it.port())),
         )),
     }
 }

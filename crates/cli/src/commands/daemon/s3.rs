@@ -55,7 +55,7 @@ mod real {
             };
 
             let client = Arc::new(S3Client::new(&settings, None).map_err(convert)?);
-            let prefix = access.url.splitn(4, '/').nth(3).map(|prefix| format!("{prefix}/")).unwrap_or_default();
+            let prefix = access.url.splitn(4, '/').nth(3).map_or_default(|prefix| format!("{prefix}/"));
             Ok(Arc::new(Prefix { client, prefix }))
         }
 

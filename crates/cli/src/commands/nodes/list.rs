@@ -75,7 +75,7 @@ impl View for Nodes {
 
         let mut table = Table::new(heads);
         for (name, node) in &self.by_name {
-            let of_worker = |cell: fn(&v1::Worker) -> String| node.worker.as_ref().map(cell).unwrap_or_default();
+            let of_worker = |cell: fn(&v1::Worker) -> String| node.worker.as_ref().map_or_default(cell);
             let master = node.master.as_ref().map_or("", |it| self.master_state(it));
 
             let mut cells = vec![name.clone(), master.to_owned(), of_worker(worker_state), node.host().to_owned()];

@@ -82,7 +82,7 @@ pub(super) async fn run(args: &RemoveArgs, session: &mut Session) -> Result<Exit
 
 fn unknown(name: &str, nodes: &Nodes) -> CliError {
     let similar = nearest(name, nodes.by_name.keys().map(String::as_str));
-    let suggestion = similar.map(|similar| format!("; did you mean {similar}?")).unwrap_or_default();
+    let suggestion = similar.map_or_default(|similar| format!("; did you mean {similar}?"));
     refusal(format!("there is no node {name}{suggestion}"), "list the nodes with `squall nodes`")
 }
 

@@ -111,7 +111,7 @@ pub async fn prepare(
         match attachment {
             Attachment::File(path) => submission.attach(name, path)?,
             Attachment::Secret(contents) | Attachment::Generated(contents) => {
-                submission.attach_contents(name, contents)?
+                submission.attach_contents(name, contents)?;
             }
         }
     }

@@ -141,7 +141,7 @@ pub(super) fn run_once(
     args.from.check(program.topology(), review.as_ref())?;
     if let Some((ui, session)) = ui.zip(session) {
         let first = session.inputs().into_iter().find(|input| input.kind == "source");
-        ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
+        ui.set_queries(session, &first.map_or_default(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)));
         ui.set_topology(&program, guarantees(&outline, args.state.is_some()));
     }
     let temporary = if serves_results { servers.show_results(&pipeline, args, output)? } else { None };

@@ -76,7 +76,7 @@ impl LocalResults {
 
         // With JSON, stderr has only the summary.
         if output != Output::Json {
-            let or_http = url.map(|url| format!(", or {url}")).unwrap_or_default();
+            let or_http = url.map_or_default(|url| format!(", or {url}"));
             write_stderr(&format!("results: psql -h {} -p {}{or_http}\n", address.ip(), address.port()));
         }
         drop(entered);

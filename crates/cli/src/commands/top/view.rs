@@ -132,8 +132,8 @@ fn progress(components: &[Component]) -> String {
         let time = it.mark().and_then(Mark::watermark);
         let idle = if time.is_some() && is_idle(it) { "yes" } else { "" };
         let lag = it.lag().map(|lag| Grouped(u64::try_from(lag).unwrap_or(0)).to_string());
-        let count = |name: &str| it.counters.get(name).map(|count| Grouped(*count).to_string()).unwrap_or_default();
-        let mut cells = vec![time.map(watermark).unwrap_or_default(), idle.to_owned(), lag.unwrap_or_default()];
+        let count = |name: &str| it.counters.get(name).map_or_default(|count| Grouped(*count).to_string());
+        let mut cells = vec![time.map_or_default(watermark), idle.to_owned(), lag.unwrap_or_default()];
         cells.extend(["rejected", "skipped", "late"].map(count));
         if cells.iter().any(|cell| !cell.is_empty()) {
             table.row(std::iter::once(it.id.clone()).chain(cells));

@@ -258,7 +258,7 @@ impl Manifest {
     /// Fails if the store fails, or the manifest is missing or damaged.
     pub async fn read(store: Arc<dyn Store>, checkpoint: &Checkpoint) -> Result<Self, StoreError> {
         let record = SectionReader::new(store, &checkpoint.manifest).next().await?;
-        Self::decode(&record.map(|(_, json)| json).unwrap_or_default())
+        Self::decode(&record.map_or_default(|(_, json)| json))
     }
 
     /// Returns the number of key groups, which a topology must have to restore the checkpoint.

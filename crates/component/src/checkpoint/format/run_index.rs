@@ -71,7 +71,7 @@ impl RunIndex {
 
     pub(super) async fn read(&self, store: &Arc<dyn Store>) -> Result<Segments, StoreError> {
         let record = SectionReader::new(store.clone(), &self.section).next().await?;
-        let json = record.map(|(_, json)| json).unwrap_or_default();
+        let json = record.map_or_default(|(_, json)| json);
         serde_json::from_slice(&json).map_err(|error| {
             damaged(format_args!("checkpoint file {} is damaged: {error}", self.name().escape_debug()))
         })

@@ -302,7 +302,7 @@ impl Claim {
     /// have been added back.
     async fn keep_output(&mut self, topology: &Checked) -> Result<(), ClaimError> {
         let uncommitted = self.restored.as_ref().filter(|_| !self.head.at_rest);
-        let sinks = uncommitted.map(|manifest| manifest.removed_sinks(topology)).unwrap_or_default();
+        let sinks = uncommitted.map_or_default(|manifest| manifest.removed_sinks(topology));
         let mut kept = self.head.kept.clone();
         if let Some(checkpoint) = self.head.latest.clone() {
             kept.retain(|kept| kept.checkpoint != checkpoint);

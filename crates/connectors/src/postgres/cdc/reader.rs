@@ -525,7 +525,7 @@ impl Reader {
         let Ok(permit) = self.chunks.reserve().await else { return };
         let (batch, lsn) = self.decoder.take();
         let last = self.decoder.last();
-        let position = lsn.map(|lsn| Position { lsn, last, ..self.position.clone() }).unwrap_or_default();
+        let position = lsn.map_or_default(|lsn| Position { lsn, last, ..self.position.clone() });
         lsn.into_iter().for_each(|lsn| self.link.read.store(lsn, Ordering::Relaxed));
         permit.send(Chunk { batch, position, progress: (self.progress.0, self.progress.1.max(self.progress.0)) });
         self.link.waker.wake();

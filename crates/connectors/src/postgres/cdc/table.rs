@@ -186,7 +186,7 @@ impl Table {
 
     /// Returns the statements after which changes carry the whole old row.
     pub fn full_identity_statements(&self) -> String {
-        let statements = self.partitions.as_ref().map(Partitions::full_identity_statements).unwrap_or_default();
+        let statements = self.partitions.as_ref().map_or_default(Partitions::full_identity_statements);
         if statements.is_empty() { full_identity_statement(&self.name) } else { statements.join(" ") }
     }
 

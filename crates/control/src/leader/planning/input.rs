@@ -85,8 +85,8 @@ fn planned_worker(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -
         tags: registration.tags.iter().map(ToString::to_string).collect(),
         zone: registration.zone.to_string(),
         status: effective_status(worker, view, now),
-        lost: view.map(|view| view.lost.clone()).unwrap_or_default(),
-        kept: view.map(|view| view.kept.clone()).unwrap_or_default(),
+        lost: view.map_or_default(|view| view.lost.clone()),
+        kept: view.map_or_default(|view| view.kept.clone()),
     }
 }
 

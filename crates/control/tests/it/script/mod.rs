@@ -106,8 +106,7 @@ impl World {
         for (id, size) in ids {
             let before = topology.components.last().map(|it: &Component| it.id.clone());
             let mut component = component(id, size, before, &settings)?;
-            component.tags =
-                settings.get("--tags").map(|tags| tags.split(',').map(Into::into).collect()).unwrap_or_default();
+            component.tags = settings.get("--tags").map_or_default(|tags| tags.split(',').map(Into::into).collect());
             topology.components.push(component);
         }
         let list = |key: &str| settings.get(key).copied().unwrap_or_default().split(',').filter(|it| !it.is_empty());
@@ -178,7 +177,7 @@ impl World {
         let topology = self.topology(split(words)?.0)?;
         let mut slots: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for (executor, slot) in topology.current.iter().flat_map(|current| &current.places) {
-            let component = topology.component_of(*executor).map(|it| it.id.to_string()).unwrap_or_default();
+            let component = topology.component_of(*executor).map_or_default(|it| it.id.to_string());
             slots.entry(slot.clone()).or_default().push(format!("{component} {executor}"));
         }
         Ok(slots.into_iter().map(|(slot, executors)| format!("{slot}: {}", executors.join(", "))).collect())

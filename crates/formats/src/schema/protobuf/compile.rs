@@ -109,7 +109,7 @@ pub(in crate::schema) fn imports(definition: &Definition, path: &Path) -> Result
 /// Compiles a schema. If it has a `path`, its imports are relative to that folder or to one above it.
 pub(super) fn compile(definition: &Definition, path: Option<&Path>) -> Result<FileDescriptor, String> {
     let name = path.and_then(|path| path.file_name()?.to_str()).unwrap_or("registered.proto");
-    let folders = path.map(import_folders).unwrap_or_default();
+    let folders = path.map_or_default(import_folders);
     let own = (name.to_owned(), definition.schema.clone());
     let sources = std::iter::once(own).chain(definition.references.iter().cloned()).collect();
     let mut compiler = Compiler::with_file_resolver(Resolver { sources, folders });

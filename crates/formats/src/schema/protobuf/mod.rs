@@ -84,11 +84,11 @@ impl Codec for ProtoSchema {
     }
 
     fn type_name(&self, mut data: &[u8]) -> String {
-        self.indexes.select(&mut data).map(|message| message.full_name().to_owned()).unwrap_or_default()
+        self.indexes.select(&mut data).map_or_default(|message| message.full_name().to_owned())
     }
 
     fn columns(&self, mut data: &[u8]) -> Vec<Column> {
-        self.indexes.select(&mut data).map(|message| types::columns(&message)).unwrap_or_default()
+        self.indexes.select(&mut data).map_or_default(|message| types::columns(&message))
     }
 
     fn check_columns(&self, columns: &[Column]) -> Result<(), String> {

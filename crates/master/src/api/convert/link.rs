@@ -107,7 +107,7 @@ fn desired_slot(slot: &DesiredSlot) -> v1::DesiredSlot {
         peers: slot.peers.iter().map(peer).collect(),
         description: description(slot),
         has_secrets: slot.has_secrets,
-        log_level: slot.controls.log_level.map(|level| level.to_string()).unwrap_or_default(),
+        log_level: slot.controls.log_level.map_or_default(|level| level.to_string()),
         store_id: slot.store_id,
         parallelism: slot.assignment.parallelism(checked),
         change,
@@ -166,5 +166,5 @@ fn peer(peer: &Peer) -> v1::Peer {
 }
 
 fn certificate(fingerprint: Option<Fingerprint>) -> Bytes {
-    fingerprint.map(|it| Bytes::copy_from_slice(it.as_bytes())).unwrap_or_default()
+    fingerprint.map_or_default(|it| Bytes::copy_from_slice(it.as_bytes()))
 }

@@ -107,7 +107,7 @@ pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::Topolo
         submitted_at_ms: current.submitted_at.get(),
         submitted_by: current.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
         release: release(topology),
-        group: shape.origin().map(|origin| origin.group.clone()).unwrap_or_default(),
+        group: shape.origin().map_or_default(|origin| origin.group.clone()),
         has_text: shape.origin().is_some_and(|origin| origin.has_text),
         usage: None,
         idle: false,

@@ -119,7 +119,7 @@ impl Cluster for ClusterService {
         let (stale, sees_rows) = (context.stale, context.sees_rows());
         let sees_text = context.caller.require_role(self.0.settings_role).is_ok();
         let status = |known: &ClusterSnapshot<'_>| v1::StatusResponse {
-            scaling: known.view.map(|view| scaling::notable(known.state, view, sees_rows)).unwrap_or_default(),
+            scaling: known.view.map_or_default(|view| scaling::notable(known.state, view, sees_rows)),
             workers_wanted: known.view.map_or(0, |view| view.workers_wanted(known.state)),
             notes: crate::health::outdated::notes(known.state, sees_text),
             ..known.status()

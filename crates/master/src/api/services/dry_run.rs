@@ -302,7 +302,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
         let why = stuck.why.to_string();
         let (cause, next_step) = why.split_once("; ").unwrap_or((&why, ""));
         let (executor, name) = (stuck.executor, &stuck.topology);
-        let component = state.topology(name).map(|it| convert::component(it, executor)).unwrap_or_default();
+        let component = state.topology(name).map_or_default(|it| convert::component(it, executor));
         v1::Concern {
             health: v1::Health::Amber.into(),
             subject: format!("worker {}", stuck.slot.worker),

@@ -47,7 +47,7 @@ impl Live for LiveService {
         let tap = request.into_inner();
         let batches = follow(&self.0, &tap.topology, tap.clone()).await?;
         let v1::TapRequest { topology, component, stream, .. } = &tap;
-        let user = context.actor.map(|name| name.to_string()).unwrap_or_default();
+        let user = context.actor.map_or_default(|name| name.to_string());
         tracing::info!(topology, component, stream, user, origin = context.origin.as_str(), "opened a tap");
         Ok(batches)
     }
@@ -241,7 +241,7 @@ async fn supervise<F: Feed>(
             let state = core.read();
             let finished = state.topology(&name).filter(|topology| topology.is_finished());
             let unsent = finished.filter(|it| sent_version.replace(it.current().version) != Some(it.current().version));
-            unsent.map(|topology| F::saved(&state, topology)).unwrap_or_default()
+            unsent.map_or_default(|topology| F::saved(&state, topology))
         };
         for item in saved {
             // If the caller has gone, this future is dropped with its stream.

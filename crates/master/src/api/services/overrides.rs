@@ -42,7 +42,7 @@ impl Submitted {
         struct Listed {
             before_rebalance: Submitted,
         }
-        serde_json::from_str(description).map(|it: Listed| it.before_rebalance).unwrap_or_default()
+        serde_json::from_str(description).map_or_default(|it: Listed| it.before_rebalance)
     }
 
     /// Collects the values that `topology` overrides, in its description or by rebalances of its current version.

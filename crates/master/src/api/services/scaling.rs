@@ -135,7 +135,7 @@ fn advice(it: &Advice, sees_rows: bool) -> v1::ScalingAdvice {
         utilization: it.utilization,
         arithmetic: it.arithmetic(),
         limit: limit.into(),
-        limit_text: it.limit.as_ref().map(|limit| limit.describe(sees_rows)).unwrap_or_default(),
+        limit_text: it.limit.as_ref().map_or_default(|limit| limit.describe(sees_rows)),
     }
 }
 

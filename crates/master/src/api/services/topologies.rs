@@ -161,7 +161,7 @@ impl TopologiesService {
             leading.wait_for_plan().await;
         }
         let state = self.0.read();
-        let mut unplaced = state.topology(name).map(convert::unplaced_executors).unwrap_or_default();
+        let mut unplaced = state.topology(name).map_or_default(convert::unplaced_executors);
         // An executor that a migration is about to place does not count.
         unplaced.retain(|it| it.reason.is_some() || state.migration(name).is_none());
         unplaced
@@ -322,7 +322,7 @@ impl Topologies for TopologiesService {
                 unproven: health::opening::unproven(state, &view, topology),
                 rebuilding: topology.lifecycle() == squall_control::Lifecycle::Active
                     && progress::is_rebuilding(topology, &view),
-                log_level: state.controls(name).log_level.map(|level| level.to_string()).unwrap_or_default(),
+                log_level: state.controls(name).log_level.map_or_default(|level| level.to_string()),
                 scaling: Some(scaling::describe(state, &view, topology, context.sees_rows())),
                 ..v1::Topology::default()
             };

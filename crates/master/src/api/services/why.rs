@@ -64,7 +64,7 @@ pub(crate) fn why(
     lines.extend(flows.waits());
     let scaling = snapshot.view.map(|view| super::scaling::describe(snapshot.state, view, topology, sees_rows));
     let scaling = scaling.filter(|it| !it.ranges.is_empty() || !it.advice.is_empty());
-    let considered = explained.map(candidates_to_proto).unwrap_or_default();
+    let considered = explained.map_or_default(candidates_to_proto);
     Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, considered, scaling })
 }
 

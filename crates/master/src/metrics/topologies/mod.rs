@@ -115,7 +115,7 @@ impl Topologies {
 
     /// Adds a round of samples. `leading` is the time since this master became the leader.
     pub(crate) fn add(&mut self, samples: Vec<v1::SlotStats>, silent: &[v1::SilentSlot], leading: Duration) {
-        let id = |slot: &Option<v1::Slot>| slot.as_ref().map(|it| (it.worker.clone(), it.number)).unwrap_or_default();
+        let id = |slot: &Option<v1::Slot>| slot.as_ref().map_or_default(|it| (it.worker.clone(), it.number));
         let mut previous = std::mem::take(&mut self.previous);
         self.previous.extend(silent.iter().filter_map(|it| previous.remove_entry(&id(&it.slot))));
         self.components.values_mut().for_each(|it| it.current = Current::default());
@@ -207,6 +207,6 @@ fn bounded<'a, K: Ord + Clone, V: Default>(map: &'a mut BTreeMap<K, V>, key: &K,
 }
 
 fn increase(now: Option<&v1::Spread>, before: Option<&v1::Spread>) -> Spread {
-    let [now, before] = [now, before].map(|it| it.map(Spread::from).unwrap_or_default());
+    let [now, before] = [now, before].map(|it| it.map_or_default(Spread::from));
     now.since(&before)
 }

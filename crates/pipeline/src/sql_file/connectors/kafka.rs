@@ -52,7 +52,7 @@ impl<'t> Key<'t> {
         Self {
             columns,
             format,
-            prefix: options.text(&["key.fields-prefix"]).map(|prefix| prefix.text.clone()).unwrap_or_default(),
+            prefix: options.text(&["key.fields-prefix"]).map_or_default(|prefix| prefix.text.clone()),
             is_in_value: options.choice(&["value.fields-include"], &["ALL", "EXCEPT_KEY"]) != Some("EXCEPT_KEY"),
         }
     }

@@ -43,7 +43,7 @@ fn no_missing_quote_or_symbol_reveals_a_secret() {
     let script = script();
     for (at, _) in script.match_indices(['\'', ',', '(', ')', ';']) {
         let damaged = format!("{}{}", &script[..at], &script[at + 1..]);
-        let shown = parse(&damaged).err().map(|invalid| invalid.to_string()).unwrap_or_default();
+        let shown = parse(&damaged).err().map_or_default(|invalid| invalid.to_string());
         assert!(!shown.contains("hunter"), "{shown}");
     }
 

@@ -59,7 +59,7 @@ pub struct Membership {
 impl Membership {
     /// Returns this slot's executors in a placement.
     pub(super) fn executors(&self, placement: &Placement) -> BTreeSet<ExecutorId> {
-        placement.slots.get(&self.own).map(|peer| peer.executors.clone()).unwrap_or_default()
+        placement.slots.get(&self.own).map_or_default(|peer| peer.executors.clone())
     }
 
     /// Returns the executors that this slot runs when it starts. Excludes those that a migration in progress is moving
@@ -216,7 +216,7 @@ impl Peers {
         }
         let fresh: BTreeSet<ExecutorId> = settled.difference(&runs).copied().collect();
         self.runs = settled;
-        let known = self.coming.as_ref().map(|(_, coming)| coming.clone()).unwrap_or_default();
+        let known = self.coming.as_ref().map_or_default(|(_, coming)| coming.clone());
         let coming: BTreeSet<ExecutorId> = arriving.difference(&known).copied().collect();
         let mut lanes = self.common.lanes();
         let mut made = self.make(&mut lanes, placement, &fresh, AssignmentVersion::ZERO);

@@ -99,7 +99,7 @@ prop_compose! {
     ) -> Peer {
         // Consecutive pairs form ranges that do not overlap.
         let bounds: Vec<_> = bounds.into_iter().map(TaskId::new).collect();
-        let executors = bounds.chunks_exact(2).map(|pair| ExecutorId { first: pair[0], last: pair[1] }).collect();
+        let executors = bounds.as_chunks::<2>().0.iter().map(|pair| ExecutorId { first: pair[0], last: pair[1] }).collect();
         Peer { executors, zone, incarnation: incarnation.map(SlotIncarnation::new), address }
     }
 }

@@ -164,7 +164,7 @@ impl Lowering<'_> {
         // A removal must repeat the row that a later operator has stored, so its state depends on every step.
         if !flow.output.is_append() {
             meaning.extend(flow.steps.iter().map(|step| step.describe(&flow.names)));
-            meaning.extend([flow.lineage.clone(), flow.layout.as_ref().map(state_version::text).unwrap_or_default()]);
+            meaning.extend([flow.lineage.clone(), flow.layout.as_ref().map_or_default(state_version::text)]);
 
             let is_used = |name: &str| meaning.iter().any(|it| it.contains(&format!("${name}")));
             let params = self.env.params.iter().filter(|(name, _)| is_used(name));

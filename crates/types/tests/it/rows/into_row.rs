@@ -97,7 +97,7 @@ proptest! {
         for (word, n) in &rows {
             (word.as_str(), *n).write(&mut RowWriter::new(&mut values, &mut heap_bytes));
         }
-        let back: Vec<_> = values.chunks_exact(2).map(|row| (row[0].to_string(), row[1].as_i64().unwrap_or(0))).collect();
+        let back: Vec<_> = values.as_chunks::<2>().0.iter().map(|row| (row[0].to_string(), row[1].as_i64().unwrap_or(0))).collect();
         prop_assert_eq!(&back, &rows);
         prop_assert_eq!(heap_bytes, values.iter().map(Value::heap_bytes).sum::<usize>());
     }

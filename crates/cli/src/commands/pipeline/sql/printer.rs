@@ -44,7 +44,7 @@ enum Layout {
 
 impl Layout {
     fn encoded(encoder: Encoder) -> Self {
-        let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+        let header = encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
         Self::Encoded(encoder, header)
     }
 }

@@ -155,7 +155,7 @@ fn list(
     let columns = headings.map(|heading| Column::new(heading.to_lowercase(), DataType::Text));
     let encoder = Encoder::new(&options, &columns).expect("JSON and CSV can hold text");
 
-    let mut bytes = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+    let mut bytes = encoder.header().map_or_default(|line| [line, vec![b'\n']].concat());
     for row in rows {
         encoder.line(&row.map(Into::into), &mut bytes).expect("the row has a value for each column");
     }

@@ -119,7 +119,7 @@ impl Existing {
             diff += "~ a hidden value has changed\n";
         }
 
-        let reset = review.map(|it| it.reset.join(", ")).unwrap_or_default();
+        let reset = review.map_or_default(|it| it.reset.join(", "));
         if !reset.is_empty() {
             diff += &format!("~ reset: {reset}\n");
         }

@@ -45,8 +45,8 @@ fn removed_results(state: &State, old: &Deployed, draft: &Draft) -> Answer<Vec<S
 }
 
 fn targets(others: &[&Deployed], old: Option<&Deployed>, draft: &Draft) -> Vec<String> {
-    let targets_of = |it: &Deployed| Source::of(&it.current().description).map(|it| it.targets).unwrap_or_default();
-    let before = old.map(targets_of).unwrap_or_default();
+    let targets_of = |it: &Deployed| Source::of(&it.current().description).map_or_default(|it| it.targets);
+    let before = old.map_or_default(targets_of);
     let written: Vec<_> = others.iter().map(|it| (it.name(), targets_of(it))).collect();
 
     let mut warnings = Vec::new();
@@ -65,7 +65,7 @@ fn positions(others: &[&Deployed], old: Option<&Deployed>, draft: &Draft) -> Ans
 
     // An edit must not be refused for a position that the pipeline already has.
     let old_plan = old.and_then(|it| PLAN.get(&it.shape().checked().topology().config));
-    let kept = old_plan.map(|it| shared_positions(&it, &plan)).unwrap_or_default();
+    let kept = old_plan.map_or_default(|it| shared_positions(&it, &plan));
 
     let mut warnings = Vec::new();
     for other in others.iter().filter(|it| !matches!(it.lifecycle(), Lifecycle::Killed { .. })) {
