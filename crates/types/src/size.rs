@@ -24,6 +24,11 @@ pub fn parse(text: &str) -> Result<u64, InvalidSize> {
     let trimmed = text.trim_end();
     let ByteSize(bytes) = trimmed.parse().map_err(|_| InvalidSize::Malformed(text.to_owned()))?;
 
+    // `ByteSize` would read a bare `1.5` as one byte, although its unit was probably forgotten.
+    if trimmed.contains('.') && !trimmed.ends_with(char::is_alphabetic) {
+        return Err(InvalidSize::Malformed(text.to_owned()));
+    }
+
     // `ByteSize` saturates, so the largest value is valid only if the text spells it out.
     let number = trimmed.trim_end_matches(['b', 'B']).trim_end();
     if bytes == u64::MAX && number.parse() != Ok(u64::MAX) {

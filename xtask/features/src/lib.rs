@@ -6,8 +6,8 @@
 
 // Cargo warns of dependencies that no code names.
 use {
-    clap_complete as _, flate2 as _, indicatif as _, mimalloc as _, proptest as _, protox as _, rustyline as _,
-    squall as _, squall_connectors as _, squall_demo as _, squall_master as _, squall_pipeline as _,
+    clap_complete as _, flate2 as _, indicatif as _, mimalloc as _, nkeys as _, proptest as _, protox as _,
+    rustyline as _, squall as _, squall_connectors as _, squall_demo as _, squall_master as _, squall_pipeline as _,
     squall_runtime as _, squall_test_servers as _, squall_worker as _, tempfile as _, terminal_size as _,
     tonic_prost_build as _, tracing_subscriber as _, tract_onnx as _, tract_onnx_opl as _, turmoil as _,
 };

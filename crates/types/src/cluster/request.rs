@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_bit_layout_is_stable() {
-        let id = RequestId::new(UnixMillis::new(0xffff_018f_3c6e_0001), 0xffff_ffff_ffff_f123_c567_89ab_cdef_0123);
+        let id = RequestId::new(UnixMillis::new(0x018f_3c6e_0001), 0xffff_ffff_ffff_f123_c567_89ab_cdef_0123);
         assert_eq!(id.to_string(), "018f3c6e-0001-7123-8567-89abcdef0123");
     }
 
