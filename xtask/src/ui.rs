@@ -27,7 +27,7 @@ pub fn prepare_tests(metadata: &Metadata) -> Result<Cmd, Error> {
 
 /// Returns `npm` in the UI's folder, after installing any missing packages.
 fn npm(metadata: &Metadata) -> Result<Cmd, Error> {
-    let recent = "process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)";
+    let recent = "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)";
     if !Cmd::at(Path::new("node"), &["--eval", recent]).succeeds() {
         return Err(Error::NoNode);
     }
