@@ -332,6 +332,10 @@ fn all_succeed<T: Debug, E: Debug>(results: Vec<Result<T, E>>) {
 
 fn wait_for_partitions(admin: &Admin, topic: &str, partitions: usize) {
     for partition in 0..partitions as i32 {
-        wait_for("a new partition", || admin.inner().fetch_watermarks(topic, partition, REQUEST_TIMEOUT));
+        wait_for("a new partition", || {
+            // The client would keep an answer from before the broker knew the partition.
+            admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
+            admin.inner().fetch_watermarks(topic, partition, REQUEST_TIMEOUT)
+        });
     }
 }
