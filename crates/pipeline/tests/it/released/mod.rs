@@ -106,7 +106,8 @@ fn resume(parallelism: &str) {
     let mut is_stopped = false;
 
     run(resumed.every(Duration::from_millis(50), move |_| {
-        let is_complete = || is_endless && compare(&read_output(Path::new("out"), Files::Finished), &expected).is_ok();
+        let has_output = || compare(&read_output(Path::new("out"), Files::Finished), &expected).is_ok();
+        let is_complete = || is_endless && has_output() && has_fired_overdue_alert();
 
         // A second request would interrupt the drain.
         if !is_stopped && (is_complete() || start.elapsed() > PATIENCE) {
@@ -115,9 +116,17 @@ fn resume(parallelism: &str) {
         }
     }));
 
+    assert!(has_fired_overdue_alert());
+
     if Path::new("convert.toml").exists() {
         run(runner(&load("convert.toml", &[]), false, None));
     }
+}
+
+/// Returns `false` while the alert that release 0.5.0 left pending has not fired. Only the case `clock` has its folder.
+fn has_fired_overdue_alert() -> bool {
+    let folder = Path::new("overdue");
+    !folder.exists() || read_output(folder, Files::Finished).iter().any(|(_, row)| row["state"] == "firing")
 }
 
 fn unpack(archive: &Path, folder: &Path) {
