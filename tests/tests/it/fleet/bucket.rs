@@ -180,9 +180,28 @@ fn a_full_backup_holds_the_files_of_the_bucket_and_a_kill_frees_them() {
 
     site.write("texts.jsonl", "");
     start_texts(&site);
-    send(&site, 0..2_000);
+    send(&site, 0..900);
+    await_count(&site, 0..900, 1);
+    a_forced_removal_loses_no_state_of_a_running_pipeline(&site, &s3, 900..1_000);
+
+    set_bucket(&site, &s3.endpoint());
+    site.run("restart texts").expect(0, "");
+    send(&site, 1_000..2_000);
     await_count(&site, 0..2_000, 1);
     restore_without_the_bucket(site, s3, 0..2_000, 1);
+}
+
+/// Follows the advice for a bucket that is lost. The caller's later restarts and restores check the state.
+fn a_forced_removal_loses_no_state_of_a_running_pipeline(site: &Site, s3: &S3, ids: Range<u64>) {
+    assert!(!files(s3).is_empty());
+    site.run("masters bucket remove --force").expect(0, "upload their state again");
+    for key in s3.keys("state") {
+        s3.delete(&format!("state/{key}"));
+    }
+
+    // The output is committed with a checkpoint, so these rows show that one has followed.
+    send(site, ids.clone());
+    await_count(site, 0..ids.end, 1);
 }
 
 mod soak {
