@@ -106,7 +106,8 @@ impl Rejecter {
         if self.on_error == OnError::Fail {
             // A position can name a key, a topic or a file, so it is private too.
             let summary = format!("bad record: {}", message.summary().unwrap_or_default());
-            self.health.fatal_with(&Message::new(summary, format!("bad record at {position}: {reason}")));
+            let at = if position.is_empty() { "" } else { " at " };
+            self.health.fatal_with(&Message::new(summary, format!("bad record{at}{position}: {reason}")));
             return OnError::Fail;
         }
 

@@ -206,7 +206,9 @@ impl StoreError {
                  empty targets; in a pipeline, --rebuild computes the state again from the history or names another \
                  way, while --reset of the bolt counts from zero, without the earlier rows"
             }
-            codes::NO_CHECKPOINT => "check the name or path, and that `squall checkpoints` lists a checkpoint",
+            codes::NO_CHECKPOINT => {
+                "check the name or path; a topology must have checkpoints turned on, and must have taken one"
+            }
             _ => "check that the checkpoint store is reachable and that its settings are correct",
         }
     }

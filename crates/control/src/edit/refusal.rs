@@ -264,7 +264,10 @@ impl UnsafeEdit {
             Self::NothingComplete => {
                 "combine it with --rebuild, without --since, for a sink that has its target to itself".to_owned()
             }
-            Self::Rebuilt | Self::WasReset { .. } => "apply the earlier file with --rebuild".to_owned(),
+            Self::Rebuilt | Self::WasReset { .. } => {
+                "apply the earlier file with --rebuild, which names the reset to use if the input cannot be replayed"
+                    .to_owned()
+            }
             Self::NeedsCheckpoints { .. } => {
                 "turn checkpoints on in an update of its own, or use --in-place, which discards all state".to_owned()
             }

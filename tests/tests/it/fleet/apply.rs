@@ -284,7 +284,8 @@ fn a_replaced_aggregate_needs_a_reset_and_the_earlier_checkpoint_is_kept() {
     site.run("apply repo --reset rows").expect(0, "--checkpoint pre-upgrade");
     site.await_text("a.jsonl", "\"n\":200}");
     site.run("savepoint a --checkpoint pre-upgrade --to before").expect(0, "before");
-    site.run("rollback a").expect(1, "`counts` would start without the state of `totals`");
+    let refused = site.run("rollback a").expect(1, "`counts` would start without the state of `totals`");
+    assert!(refused.contains("names the reset to use if the input cannot be replayed"), "{refused}");
 
     site.write("copy.toml", &counter("copy"));
     site.run("submit copy.toml --from before --wait").expect(0, "copy");

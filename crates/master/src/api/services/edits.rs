@@ -165,9 +165,13 @@ pub(super) async fn review_rollback(core: &Core, request: &v1::RollbackRequest) 
     }
 
     alone(core, move || edit::review_rollback(&current, &earlier)).await.map_err(|it| {
-        let next_step = "deploy the earlier file as an edit, with --rebuild; or pass --discard-state to roll back all \
-                         the same, and accept wrong results";
-        if it == UnsafeEdit::Rebuilt { refusal(&it, &it.next_step()) } else { refusal(&it, next_step) }
+        let apply_earlier = UnsafeEdit::Rebuilt.next_step();
+        if it == UnsafeEdit::Rebuilt {
+            return refusal(&it, &apply_earlier);
+        }
+
+        let force = "pass --discard-state to roll back all the same, and accept wrong results";
+        refusal(&it, &format!("{apply_earlier}; or {force}"))
     })
 }
 

@@ -133,3 +133,27 @@ fn a_fatal_error_ends_an_endless_run_with_a_failure() {
         outcome.report()
     );
 }
+
+/// Rejects each row as a record without a position.
+struct Unplaced;
+
+impl Bolt for Unplaced {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.rejected(OnError::Fail);
+    }
+
+    fn execute(&mut self, _: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        out.reject_record("0", "", "too small");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_fatal_error_leaves_out_an_empty_position() {
+    let mut topology = TopologyBuilder::new("t");
+    topology.spout("s", count(&Fates::new(), 1));
+    topology.bolt("b", || Unplaced).local_or_shuffle("s");
+
+    let completed = complete_topology(topology, CompleteOptions::default()).unwrap();
+    assert_eq!(completed.fatal().unwrap(), "component b failed: bad record: too small");
+}
