@@ -1,4 +1,6 @@
 //! Extracts hashtags by the rules of twitter-text.
+//!
+//! The functions are inline because the demo calls them for each post, and its profile does not optimise this crate.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -26,6 +28,7 @@ const FEW: usize = 16;
 /// ```
 /// assert_eq!(squall_sql::hashtags("#Rust #col·lecció example.org/#top #rust"), ["rust", "col·lecció"]);
 /// ```
+#[inline]
 pub fn hashtags(text: &str) -> Vec<Cow<'_, str>> {
     let (mut tags, mut seen) = (Vec::new(), BTreeSet::new());
     // Each search for a URL starts where the last one ended, which keeps the time linear.
@@ -58,11 +61,13 @@ pub fn hashtags(text: &str) -> Vec<Cow<'_, str>> {
 }
 
 /// Tests for a Unicode general category that the standard library does not expose.
+#[inline]
 fn in_class(class: &LazyLock<Option<Regex>>, c: char) -> bool {
     class.as_ref().is_some_and(|class| class.is_match(c.encode_utf8(&mut [0; 4])))
 }
 
 /// Marks count as letters, except the selectors that choose between the text and emoji forms of a character.
+#[inline]
 fn is_letter(c: char) -> bool {
     static LETTER: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\p{L}").ok());
     match c {
@@ -74,6 +79,7 @@ fn is_letter(c: char) -> bool {
     }
 }
 
+#[inline]
 fn is_tag_char(c: char) -> bool {
     static DIGIT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\p{Nd}").ok());
     if c.is_ascii() {
@@ -83,11 +89,13 @@ fn is_tag_char(c: char) -> bool {
 }
 
 /// A URL may contain Latin and Cyrillic letters, and ends at any other script.
+#[inline]
 fn is_url_char(c: char) -> bool {
     c.is_ascii_graphic() && !matches!(c, '"' | '<' | '>') || matches!(c, '\u{C0}'..='\u{24F}' | '\u{400}'..='\u{4FF}')
 }
 
 /// Returns `true` if `text` ends inside a URL: after `http://` or `https://`, or after a domain name and a slash.
+#[inline]
 fn ends_in_url(text: &str) -> bool {
     let word = &text[text.trim_end_matches(is_url_char).len()..];
     let Some((before, _)) = word.rsplit_once('/') else { return false };
@@ -99,6 +107,7 @@ fn ends_in_url(text: &str) -> bool {
 }
 
 /// Any label of two or more letters counts as a top-level domain, so no list of domains is needed.
+#[inline]
 fn ends_in_domain(text: &str) -> bool {
     let host = text.trim_end_matches(|c: char| c.is_ascii_digit()).strip_suffix(':').unwrap_or(text);
     host.rsplit_once('.').is_some_and(|(name, top)| {
@@ -108,6 +117,7 @@ fn ends_in_domain(text: &str) -> bool {
 }
 
 /// Applies full case folding and NFC.
+#[inline]
 fn fold(word: &str) -> Cow<'_, str> {
     if word.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         Cow::Borrowed(word)
