@@ -16,7 +16,9 @@ pub fn run(from: &str) -> Result<(), Error> {
     let level = source.as_deref().and_then(feature_level).ok_or_else(|| Error::NoCommit(from.to_owned()))?;
 
     let build = Cmd::cargo(&["build", "--locked", "--workspace", "--bin=squall", "--example=oracle", "--target-dir"]);
-    build.arg(&folder).env("CARGO_PROFILE_DEV_DEBUG", "false").within(tree).run()?;
+    // This compiler may be newer than the release, and have lints that its code does not pass.
+    let build = build.arg(&folder).arg(r#"--config=build.rustflags=["--cap-lints=allow"]"#);
+    build.env("CARGO_PROFILE_DEV_DEBUG", "false").within(tree).run()?;
 
     testing::build_programs()?;
     tools::nextest()?
