@@ -20,7 +20,7 @@ pub enum Step {
     Edits,
     /// Silent faults in a cluster with TLS, whose checkpoints and output are in S3.
     S3,
-    /// Deaths at the other steps of migrations and upgrades, and further network faults.
+    /// Deaths at the other steps of migrations and upgrades, and further faults of networks and disks.
     Faults,
     /// Histories of five masters under faults, which must be linearizable.
     Histories,
@@ -30,7 +30,7 @@ pub enum Step {
     Kafka,
     /// The tests of the MySQL connector, on MariaDB.
     Mariadb,
-    /// More of Storm's examples.
+    /// More of Storm's examples, and a word count from Kafka under faults.
     Storm,
     /// Ten thousand random queries, compared with PostgreSQL.
     Queries,
@@ -42,7 +42,7 @@ pub enum Step {
     Seeds,
     /// Injected bugs, which the simulations must detect.
     Bugs,
-    /// A rolling upgrade from the latest release.
+    /// A rolling upgrade from the latest release, and each release's savepoints on a cluster.
     Upgrade,
 }
 
@@ -81,7 +81,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         (Step::S3, "s3", &["pipelines::soak::s3::"]),
         (Step::Kafka, "kafka on hosts", &["pipelines::soak::kafka::"]),
         (Step::Scaling, "scaling on hosts", &["pipelines::soak::scaling::"]),
-        (Step::Faults, "faults", &["moves::soak::", "upgrades::soak::", "cables::soak::"]),
+        (Step::Faults, "faults", &["moves::soak::", "upgrades::soak::", "cables::soak::", "healing::soak::"]),
     ];
     for (_, name, filters) in on_hosts.into_iter().filter(|(step, ..)| wanted(*step)) {
         if tools::can_create_hosts()? {
@@ -113,7 +113,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("mariadb", || soak_tests("squall-connectors", "mysql::soak::"));
     }
     if wanted(Step::Storm) {
-        steps.run("storm", || cluster_tests("storm::local::soak::"));
+        steps.run("storm", || cluster_tests("storm::"));
     }
     if wanted(Step::Queries) {
         steps.run("queries", || {
@@ -134,6 +134,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("injected bugs", || sim::select(tools::soak_nextest()?).arg("--cargo-profile=sim").run());
     }
     if wanted(Step::Upgrade) {
+        steps.run("savepoints", || cluster_tests("pipelines::released::cluster::soak::"));
         steps.run("upgrade", || upgrade::run(release::LATEST));
     }
     steps.finish()

@@ -84,18 +84,6 @@ async fn work_leaves_a_worker_that_reaches_no_other() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn work_leaves_a_worker_that_cannot_reach_the_database() {
-    let (site, forwarders) = start().await;
-    forwarders[2].signal(Signal::STOP);
-    send_wave(&site, 1);
-
-    // The server is silent, and at a loopback address, so nothing proves that the worker was at fault.
-    assert!(site.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != "worker-2"));
-    assert!(!site.cluster.text(&["events"]).contains("quarantined"));
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
 async fn a_worker_is_quarantined_only_while_it_fails_a_test_that_others_pass() {
     let hosts: [&[&str]; 5] = [&["worker"], &["worker"], &["worker"], &["master"], &[]];
     let site = Site::new(Whole::on_hosts(&hosts, &[]));
@@ -147,15 +135,6 @@ async fn a_worker_is_quarantined_only_while_it_fails_a_test_that_others_pass() {
 
     let status = site.status();
     assert!(status.contains("its disk fails") && status.contains("Read-only file system"), "{status}");
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
-async fn work_leaves_a_worker_whose_disk_is_full() {
-    let (site, _forwarders) = start().await;
-    fill(&site.cluster.disk_of("worker-3"));
-    send_wave(&site, 1);
-    assert_avoids(&site, "worker-3", "is full");
 }
 
 #[tokio::test]
@@ -218,4 +197,31 @@ fn a_master_with_a_nearly_full_disk_is_amber_until_it_has_room() {
 
     fs::remove_file(disk.join("filler")).unwrap();
     await_status(false);
+}
+
+mod soak {
+    use super::*;
+
+    /// The test of quarantines also cuts a worker off from the database.
+    #[tokio::test]
+    #[ignore = "soak"]
+    async fn work_leaves_a_worker_that_cannot_reach_the_database() {
+        let (site, forwarders) = start().await;
+        forwarders[2].signal(Signal::STOP);
+        send_wave(&site, 1);
+
+        // The server is silent, and at a loopback address, so nothing proves that the worker was at fault.
+        assert!(site.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != "worker-2"));
+        assert!(!site.cluster.text(&["events"]).contains("quarantined"));
+    }
+
+    /// The test of quarantines also moves work off a disk that fails.
+    #[tokio::test]
+    #[ignore = "soak"]
+    async fn work_leaves_a_worker_whose_disk_is_full() {
+        let (site, _forwarders) = start().await;
+        fill(&site.cluster.disk_of("worker-3"));
+        send_wave(&site, 1);
+        assert_avoids(&site, "worker-3", "is full");
+    }
 }

@@ -154,57 +154,64 @@ fn running_slot(cluster: &Whole, index: usize) -> (SlotProcess, i32) {
     })
 }
 
-#[test]
-fn a_kafka_word_count_loses_no_row_through_faults_and_changes() {
-    let project = Project::new();
-    let kafka = &Kafka::start();
-    kafka.create_topic("lines", 3);
-    kafka.create_topic("counts", 1);
+mod soak {
+    use super::*;
 
-    let cluster = Whole::start(1, 3);
-    let jars = files_in(&Storm::kafka_client()).join(",");
-    let timeout = "topology.worker.timeout.secs=6";
-    let main = ["test.jar", "KafkaWords", &kafka.brokers(), "--jars", &jars, "-c", &quick_workers(), "-c", timeout];
-    project.succeed(cluster.verb(&["jar", "--wait"]).args(main));
+    /// The other tests of clusters and of Kafka cover these steps one by one.
+    #[test]
+    #[ignore = "soak"]
+    fn a_kafka_word_count_loses_no_row_through_faults_and_changes() {
+        let project = Project::new();
+        let kafka = &Kafka::start();
+        kafka.create_topic("lines", 3);
+        kafka.create_topic("counts", 1);
 
-    let sent = &AtomicUsize::new(0);
-    std::thread::scope(|scope| {
-        let (_producing, stopped) = mpsc::sync_channel::<()>(0);
-        scope.spawn(move || {
-            while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
-                let first = sent.load(Ordering::SeqCst);
-                let lines: Vec<_> = (first..first + 20).map(|n| format!("{n} a{} b{} c\n", n % 7, n % 31)).collect();
-                kafka.kcat(&["-P", "-t", "lines", "-p", &(first % 3).to_string()], lines.concat());
-                sent.store(first + lines.len(), Ordering::SeqCst);
+        let cluster = Whole::start(1, 3);
+        let jars = files_in(&Storm::kafka_client()).join(",");
+        let timeout = "topology.worker.timeout.secs=6";
+        let main = ["test.jar", "KafkaWords", &kafka.brokers(), "--jars", &jars, "-c", &quick_workers(), "-c", timeout];
+        project.succeed(cluster.verb(&["jar", "--wait"]).args(main));
+
+        let sent = &AtomicUsize::new(0);
+        std::thread::scope(|scope| {
+            let (_producing, stopped) = mpsc::sync_channel::<()>(0);
+            scope.spawn(move || {
+                while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
+                    let first = sent.load(Ordering::SeqCst);
+                    let lines: Vec<_> =
+                        (first..first + 20).map(|n| format!("{n} a{} b{} c\n", n % 7, n % 31)).collect();
+                    kafka.kcat(&["-P", "-t", "lines", "-p", &(first % 3).to_string()], lines.concat());
+                    sent.store(first + lines.len(), Ordering::SeqCst);
+                }
+            });
+            let catch_up = || await_counts(kafka, sent.load(Ordering::SeqCst) + 60);
+            catch_up();
+            await_output(&cluster, &["tap", "words", "split", "-n", "2"], &[r#""word":""#]);
+
+            for (index, fault) in [Signal::KILL, Signal::STOP].into_iter().enumerate() {
+                let (_, jvm) = running_slot(&cluster, index);
+                signal(jvm, fault);
+                await_exit(jvm);
+                catch_up();
             }
-        });
-        let catch_up = || await_counts(kafka, sent.load(Ordering::SeqCst) + 60);
-        catch_up();
-        await_output(&cluster, &["tap", "words", "split", "-n", "2"], &[r#""word":""#]);
 
-        for (index, fault) in [Signal::KILL, Signal::STOP].into_iter().enumerate() {
-            let (_, jvm) = running_slot(&cluster, index);
-            signal(jvm, fault);
+            let (slot, jvm) = running_slot(&cluster, 2);
+            cluster.kill_node(&slot.worker.clone(), &[slot]);
             await_exit(jvm);
             catch_up();
-        }
 
-        let (slot, jvm) = running_slot(&cluster, 2);
-        cluster.kill_node(&slot.worker.clone(), &[slot]);
+            cluster
+                .json(&["rebalance", "words", "-w", "1", "-n", "2", "-e", "count=6", "-e", "lines=2", "--wait"])
+                .unwrap();
+            catch_up();
+
+            project.succeed(cluster.verb(&["jar", "--update", "--wait"]).args(main));
+            catch_up();
+        });
+        await_counts(kafka, sent.load(Ordering::SeqCst));
+
+        let (_, jvm) = running_slot(&cluster, 0);
+        cluster.json(&["kill", "words", "-w", "1"]).unwrap();
         await_exit(jvm);
-        catch_up();
-
-        cluster
-            .json(&["rebalance", "words", "-w", "1", "-n", "2", "-e", "count=6", "-e", "lines=2", "--wait"])
-            .unwrap();
-        catch_up();
-
-        project.succeed(cluster.verb(&["jar", "--update", "--wait"]).args(main));
-        catch_up();
-    });
-    await_counts(kafka, sent.load(Ordering::SeqCst));
-
-    let (_, jvm) = running_slot(&cluster, 0);
-    cluster.json(&["kill", "words", "-w", "1"]).unwrap();
-    await_exit(jvm);
+    }
 }

@@ -51,24 +51,30 @@ fn submit(cluster: &Whole, folder: &Path, savepoint: &Path) {
     cluster.json(&["submit", topology.to_str().unwrap(), "--from", savepoint.to_str().unwrap(), "--wait"]).unwrap();
 }
 
-#[test]
-fn savepoints_resume_on_a_cluster() {
-    let cluster = Whole::start(1, 2);
+mod soak {
+    use super::*;
 
-    for (name, savepoint) in CASES {
-        let case = released(name);
-        let folder = cluster.folder().join(name);
-        copy_case(&case, &folder);
-        drop_first_half(&folder.join("input"));
+    /// The tests of `squall-pipeline` resume the same savepoints in local runs.
+    #[test]
+    #[ignore = "soak"]
+    fn savepoints_resume_on_a_cluster() {
+        let cluster = Whole::start(1, 2);
 
-        submit(&cluster, &folder, &case.join(savepoint));
+        for (name, savepoint) in CASES {
+            let case = released(name);
+            let folder = cluster.folder().join(name);
+            copy_case(&case, &folder);
+            drop_first_half(&folder.join("input"));
 
-        let expected = read_expected(&case, savepoint);
-        let check_output = || compare(&read_output(&folder.join("out"), Files::Finished), &expected);
-        wait_for(&format!("the output of {name}"), check_output);
+            submit(&cluster, &folder, &case.join(savepoint));
 
-        // Stopping the topology finishes any file with further rows.
-        cluster.json(&["kill", name, "--wait"]).unwrap();
-        assert_eq!(check_output(), Ok(()), "{name}");
+            let expected = read_expected(&case, savepoint);
+            let check_output = || compare(&read_output(&folder.join("out"), Files::Finished), &expected);
+            wait_for(&format!("the output of {name}"), check_output);
+
+            // Stopping the topology finishes any file with further rows.
+            cluster.json(&["kill", name, "--wait"]).unwrap();
+            assert_eq!(check_output(), Ok(()), "{name}");
+        }
     }
 }
