@@ -54,7 +54,7 @@ enum Uploaded {
 /// The transient errors of uploads.
 #[derive(Default)]
 struct UploadErrors {
-    /// The latest error that has not been reported.
+    /// The latest error. It stays until an upload that failed has ended, because a silent store gives errors far apart.
     error: Option<String>,
     /// The number of uploads that wait for room in the store.
     blocked: usize,
@@ -158,7 +158,7 @@ impl Participant {
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
-                        let error = upload_errors.lock().error.take().or_else(|| server.full_disk.clone());
+                        let error = upload_errors.lock().error.clone().or_else(|| server.full_disk.clone());
                         Some(server.explain(self, error))
                     }
                 },
@@ -205,7 +205,9 @@ async fn upload(
 /// Uploads a file, and retries while the store is unavailable or full.
 async fn upload_file(pack: Pack, store: &dyn Store, upload_errors: &Mutex<UploadErrors>) -> Result<(), StoreError> {
     let mut is_blocked = false;
+    let mut has_failed = false;
     let mut record = |error: &StoreError| {
+        has_failed = true;
         let is_newly_blocked =
             error.code() == codes::CHECKPOINT_STORE_FULL && !std::mem::replace(&mut is_blocked, true);
         let upload_errors = &mut *upload_errors.lock();
@@ -216,7 +218,12 @@ async fn upload_file(pack: Pack, store: &dyn Store, upload_errors: &Mutex<Upload
             (Some(error.to_string()), upload_errors.blocked + usize::from(is_newly_blocked));
     };
     let result = retry!(pack.put(store), &mut record);
-    upload_errors.lock().blocked -= usize::from(is_blocked);
+
+    let mut upload_errors = upload_errors.lock();
+    upload_errors.blocked -= usize::from(is_blocked);
+    if has_failed {
+        upload_errors.error = None;
+    }
     result
 }
 
