@@ -18,6 +18,8 @@ use crate::core::{Core, Leader, ProposalMeta};
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time to wait until this master learns who the new leader is.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time in which a new leader hears from each master that is alive.
+const FIRST_CONTACT: Duration = Duration::from_millis(800);
 
 /// Looks up a member by name.
 pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
@@ -78,7 +80,15 @@ pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterN
         RequestStatus::ToDo(members) => members,
     };
     let id = named(&core.read(), name)?;
-    applied(core, core.log.with_conditions(conditions(core, meta, members)).remove(id).await)
+    let remove = || core.log.with_conditions(conditions(core, meta, Arc::clone(&members))).remove(id);
+
+    // Followers do not talk to each other, so a leader that has just taken over may not have heard from all of them yet.
+    let mut removed = remove().await;
+    if matches!(removed, Err(ChangeError::WouldLoseQuorum { .. })) {
+        tokio::time::sleep(FIRST_CONTACT).await;
+        removed = remove().await;
+    }
+    applied(core, removed)
 }
 
 /// Replaces a master's lost disk: removes the old Raft id, then adds the new one. The second step completes the
