@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["restart", "versions", "rollback", "deactivate", "activate", "rebalance", "autoscale", "plan", "kill"],
     ),
     ("Investigate", &["alerts", "events", "tap", "log-level", "doctor", "debug"]),
-    ("Manage state", &["checkpoints", "savepoint", "state"]),
+    ("Manage state", &["checkpoints", "savepoint", "state", "rejected", "accept-loss"]),
     ("Deploy Rust and Storm programs", &["submit", "jar", "blobs"]),
     (
         "Manage single daemons",

@@ -27,6 +27,7 @@ pub mod output;
 pub mod panics;
 pub mod program;
 pub mod public_log;
+pub mod rejected;
 mod replay;
 mod s3;
 mod secret;

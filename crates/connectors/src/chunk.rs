@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use squall::{RecordBatch, Timestamp, Value};
 use squall_formats::Decoder;
+use squall_types::rejected::Origin;
 
 /// The number of messages in a full chunk.
 pub(crate) const MAX_MESSAGES: usize = 2_048;
@@ -134,8 +135,13 @@ impl<O> Chunk<O> {
                 (None, None) => decoder.null_message(extras, &mut batch),
                 (Some(value), None) => decoder.message(value, extras, position, &mut batch),
             }
-            if let Some(key) = key.filter(|_| batch.rejected().len() > rejected) {
-                batch.set_rejected_key(key);
+            if batch.rejected().len() > rejected {
+                if message.invalid.is_none() {
+                    batch.set_rejected_origin(Origin::Message, extras);
+                }
+                if let Some(key) = key {
+                    batch.set_rejected_key(key);
+                }
             }
 
             decoded(&message.origin, batch.records());

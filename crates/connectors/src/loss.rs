@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
-use squall::{Code, HealthReporter, Logger, ProblemKind, Severity, SpoutContext};
+use squall::{Code, HealthReporter, Logger, ProblemKind, SpoutContext};
+use squall_component::source::LostInput;
 
 /// A source has skipped input that disappeared before it was read.
 pub const INPUT_LOST: Code = Code::new(9012);
@@ -29,6 +30,7 @@ pub enum OnLoss {
 pub(crate) struct Losses {
     on_loss: OnLoss,
     lost: Counter,
+    recorder: LostInput,
     logger: Logger,
     health: HealthReporter,
     has_failed: Arc<AtomicBool>,
@@ -38,7 +40,7 @@ pub(crate) struct Losses {
 impl Losses {
     pub(crate) fn new(on_loss: OnLoss, context: &SpoutContext<'_>) -> Self {
         let (lost, logger, health) = (context.counter("lost"), context.logger(), context.health());
-        Self { on_loss, lost, logger, health, has_failed: Arc::default() }
+        Self { on_loss, lost, recorder: LostInput::new(context), logger, health, has_failed: Arc::default() }
     }
 
     /// Reports the loss of at least `records` records. Returns `true` if the source must continue without them.
@@ -62,7 +64,7 @@ impl Losses {
         self.lost.add(records);
         self.logger.warn(&format!("{cause}; skipping the unread records"));
         let next_step = "keep the input for longer, or set `on_loss = \"fail\"` to stop at a loss";
-        self.health.raise(Severity::Amber, INPUT_LOST, cause, next_step);
+        self.health.raise(self.recorder.record(records), INPUT_LOST, cause, next_step);
     }
 
     /// Returns `true` if a loss has been reported as an error.

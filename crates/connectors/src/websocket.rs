@@ -78,6 +78,7 @@ impl SourceConnector for WebSocketOptions {
         let max_message = self.decode.max_record_size.0;
         let protocol = WebSocket { target: self.target(), send: self.send.clone(), max_message };
         let factory = subscription::factory(protocol, self.check(), &self.decode, pushdown)?;
+        let settings = settings.redecoder(factory().redecoder());
         Ok(topology.source(id, settings.rewind(Rewind::Never), factory))
     }
 }

@@ -167,6 +167,8 @@ pub(crate) struct StateKeys {
     /// The memory for state in each process, such as `"512MiB"`. The rest is kept on disk. Defaults to a quarter of the
     /// process's memory limit, or an eighth of the machine's memory if that is less.
     pub memory: Option<String>,
+    /// The size at which the store of rejected records is full. Defaults to `"1GiB"`.
+    pub max_rejected: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, serde::Serialize, JsonSchema)]

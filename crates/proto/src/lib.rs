@@ -10,6 +10,7 @@ pub mod live;
 pub mod privacy;
 mod problem;
 mod reflection;
+pub mod rejected;
 pub mod slot;
 mod stats;
 

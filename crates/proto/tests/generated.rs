@@ -11,7 +11,7 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 19] = [
+const MASTERS: [&str; 20] = [
     "squall/v1/common.proto",
     "squall/v1/scaling.proto",
     "squall/v1/stats.proto",
@@ -24,6 +24,7 @@ const MASTERS: [&str; 19] = [
     "squall/v1/blobs.proto",
     "squall/v1/checkpoints.proto",
     "squall/v1/bucket.proto",
+    "squall/v1/rejected.proto",
     "squall/v1/results.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",

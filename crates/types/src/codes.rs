@@ -431,6 +431,16 @@ codes! {
     LAG_GROWS = Code::new(8030);
     /// A topology has dropped rows.
     ROWS_DROPPED = Code::new(8031);
+    /// A pipeline has rejected records, and keeps them.
+    RECORDS_KEPT = Code::new(8045);
+    /// The rejected records cannot be read or changed.
+    REJECTED_UNAVAILABLE = Code::new(8046);
+    /// The target of a sink with a key lacks the latest row of some keys.
+    TARGET_LACKS_ROWS = Code::new(8047);
+    /// The store of rejected records is full, or has lost records.
+    REJECTED_STORE_FULL = Code::new(8048);
+    /// A source has lost input, and no operator has accepted that.
+    LOSS_NOT_ACCEPTED = Code::new(8049);
     /// A slot ran out of memory.
     SLOT_OUT_OF_MEMORY = Code::new(8032);
 }

@@ -26,6 +26,7 @@ mod message;
 mod nearest;
 pub mod past;
 mod problem;
+pub mod rejected;
 pub mod result;
 mod row;
 pub mod setting;

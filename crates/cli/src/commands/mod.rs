@@ -27,6 +27,7 @@ mod offline;
 mod pipeline;
 mod placement;
 mod processes;
+mod rejected;
 pub mod results;
 mod runtimes;
 mod secrets;
@@ -160,6 +161,10 @@ pub enum Command {
     Savepoint(checkpoints::SavepointArgs),
     /// Show one key's state in the newest checkpoint
     State(checkpoints::StateArgs),
+    /// List, print, resend or discard a pipeline's rejected records
+    Rejected(rejected::RejectedArgs),
+    /// Accept the records that a pipeline has lost, which ends its red status
+    AcceptLoss(rejected::AcceptLossArgs),
     /// List, add or remove the cluster's machines
     Nodes {
         #[command(subcommand)]
@@ -301,6 +306,8 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Checkpoints(args) => checkpoints::list(&args, session).await,
         Command::State(args) => checkpoints::state(&args, session).await,
         Command::Savepoint(args) => checkpoints::savepoint(&args, session).await,
+        Command::Rejected(args) => rejected::run(&args, session).await,
+        Command::AcceptLoss(args) => rejected::accept_loss(&args, session).await,
         Command::Workers => workers::list(session).await,
         Command::Drain(args) => workers::drain(&args, session).await,
         Command::Undrain(args) => workers::undrain(&args, session).await,

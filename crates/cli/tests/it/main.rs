@@ -17,6 +17,7 @@ mod nested;
 mod new;
 mod pipeline;
 mod python;
+mod rejected;
 mod sql;
 mod statements;
 #[cfg(all(feature = "kafka", feature = "avro"))]

@@ -8,10 +8,12 @@ use serde::de::DeserializeOwned;
 use squall_engine::event_time::BoltClock;
 use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, TimerHandle};
 use squall_state::{Scope, Store, TaskState};
-use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, Message, TaskId, Timestamp, Value};
+use squall_types::rejected::Content;
+use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, Message, Schema, TaskId, Timestamp, Value};
 
 use crate::output::reject::row_json;
 use crate::output::{EmitError, NO_HEAD, OnError, Origin, Outputs, Run, StreamHandle};
+use crate::rejected::TaskKeeper;
 use crate::token::Token;
 
 const UNDECLARED: &str = "call `streams.rejected(..)` in `declare` before rejecting rows";
@@ -236,10 +238,24 @@ impl Collector<'_> {
 
     /// Like [`reject_record`](Self::reject_record), for a reason that may have a summary.
     pub(crate) fn reject_with(&mut self, record: &str, position: &str, reason: &Message) {
+        self.reject_content(record, position, reason, |_| Content::Derived);
+    }
+
+    /// Applies the bolt's policy to a record. `content` returns the data from which it can be resent.
+    fn reject_content(
+        &mut self,
+        record: &str,
+        position: &str,
+        reason: &Message,
+        content: impl FnOnce(&TaskKeeper) -> Content,
+    ) {
         let (rejecter, stream) = self.outputs.rejects.get(usize::from(self.row.source)).expect(UNDECLARED);
         let stream = *stream;
         match rejecter.record(|| record.to_owned(), position, reason.clone()) {
-            OnError::Reject => self.emit_on(stream, (record, position, reason.text())),
+            OnError::Reject => {
+                rejecter.keep([record, position, reason.text()], content);
+                self.emit_on(stream, (record, position, reason.text()));
+            }
             OnError::Skip => {}
             OnError::Fail => self.fail(),
         }
@@ -249,6 +265,15 @@ impl Collector<'_> {
     #[cold]
     pub fn reject_row(&mut self, fields: &[impl AsRef<str>], row: &[Value], reason: impl Display) {
         self.reject_record(&row_json(fields.iter().map(AsRef::as_ref), row), "", reason);
+    }
+
+    /// Like [`reject_row`](Self::reject_row), for a row of the bolt's only input that has changed no state. A pipeline
+    /// can resend such a row.
+    #[cold]
+    pub fn reject_input_row(&mut self, fields: &[impl AsRef<str>], row: &[Value], reason: impl Display) {
+        let names = || fields.iter().map(AsRef::as_ref);
+        let reason = Message::from(reason.to_string());
+        self.reject_content(&row_json(names(), row), "", &reason, |keeper| keeper.input_row(0, names(), row));
     }
 
     /// Sets a timer for `key`, which must belong to the current key group. [`Bolt::timer`](super::Bolt::timer) is
@@ -422,9 +447,26 @@ pub trait CollectorExt<'a> {
 
     /// Returns the input tuple, with the changes that the call has made to it.
     fn row(&self) -> Row;
+
+    /// Rejects an input tuple after its call has returned. `is_untouched` tells that the call has changed no state.
+    fn reject_tuple(&mut self, schema: &Schema, values: &[Value], reason: &str, is_untouched: bool);
 }
 
 impl<'a> CollectorExt<'a> for Collector<'a> {
+    #[cold]
+    fn reject_tuple(&mut self, schema: &Schema, values: &[Value], reason: &str, is_untouched: bool) {
+        let position = match schema.stream().as_str() {
+            "default" => schema.component().to_string(),
+            stream => format!("{}.{stream}", schema.component()),
+        };
+        let content = |keeper: &TaskKeeper| match keeper.input_of(schema.component(), schema.stream().as_str()) {
+            Some(input) if is_untouched => keeper.input_row(input, schema.fields().iter(), values),
+            _ => Content::Derived,
+        };
+
+        self.reject_content(&row_json(schema.fields().iter(), values), &position, &reason.into(), content);
+    }
+
     #[inline]
     fn new(outputs: &'a mut Outputs, state: &'a mut TaskState, run: &'a mut Run, row: Row) -> Self {
         Self { outputs, state, run, row }

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use squall_state::Sealed;
+use squall_types::rejected::Stamp;
+use squall_types::topology::Checked;
+use squall_types::topology::rebuild::Mode;
 use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -14,6 +17,7 @@ use super::format::{CheckpointId, Downloads, Part, TaskEntry};
 use super::{Command, Generation, Outage, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
 use crate::metrics::{Counter, UserMetrics};
+use crate::rejected::{Keeper, Resumption};
 use crate::store::Store;
 use crate::token::Notify;
 
@@ -133,6 +137,7 @@ struct Shared {
     downloads: Downloads,
     /// Whether a change was reported since a lane last reached a barrier.
     has_changed: AtomicBool,
+    keeper: OnceLock<Keeper>,
 }
 
 /// One slot's part in one generation. [Attach](crate::program::ProgramExt::with_participant) it to the program,
@@ -155,6 +160,7 @@ impl Participant {
             members,
             downloads,
             has_changed: false.into(),
+            keeper: OnceLock::new(),
         }))
     }
 
@@ -229,6 +235,13 @@ impl Participant {
 
     /// Sends a report. It is dropped if the generation has ended.
     pub fn report(&self, report: LaneReport) {
+        if let (LaneReport::Saved { entries, .. }, Some(keeper)) = (&report, self.keeper()) {
+            // This runs before the lane takes another row. Only one checkpoint runs at a time, so it is the latest.
+            let saved = self.members().lanes.iter().map(|lane| lane.saved.load(Ordering::Acquire)).max();
+            for entry in entries {
+                keeper.pass_barrier(&entry.component, usize::from(entry.index), saved.unwrap_or(0));
+            }
+        }
         let _ = self.0.reports.send(report);
     }
 
@@ -281,6 +294,36 @@ impl Participant {
         self.members().metrics = metrics.to_vec();
     }
 
+    /// Describes the generation for the slot's keeper of rejected records.
+    pub fn resumption(&self, topology: &Checked) -> Resumption {
+        let generation = self.generation();
+        let manifest = generation.manifest.as_ref();
+        let restored = manifest.map(|it| Stamp {
+            lineage: it.id.lineage.get(),
+            generation: it.id.generation,
+            checkpoint: it.id.number,
+        });
+        let checkpoint = restored.map_or(0, |it| it.checkpoint);
+        let own = Stamp { lineage: generation.lineage.get(), generation: generation.number, checkpoint };
+
+        let reads_again = |component: &usize| {
+            let mode = generation.rebuild_part(topology, *component).map(|part| part.mode);
+            matches!(mode, Some(Mode::Replay | Mode::Compute | Mode::Rewrite))
+        };
+        let is_rebuild = manifest.is_some_and(|it| it.precedes_rebuild(topology));
+        let rebuilt = is_rebuild.then(|| (0..topology.components().len()).filter(reads_again).collect());
+        Resumption { own, restored, rebuilt }
+    }
+
+    /// Registers the slot's keeper. Every checkpoint and every commit waits for it.
+    pub fn add_keeper(&self, keeper: Keeper) {
+        self.0.keeper.get_or_init(|| keeper);
+    }
+
+    pub(super) fn keeper(&self) -> Option<&Keeper> {
+        self.0.keeper.get()
+    }
+
     /// Registers a task of a transactional sink. Every commit waits for it.
     pub fn add_sink(&self, component: ComponentId, task: TaskId) {
         self.members().sinks.push((component, task));
@@ -303,6 +346,10 @@ impl Participant {
                 }
             }
         });
+        if let Some(keeper) = self.keeper() {
+            keeper.start();
+        }
+
         let lanes = self.members().lanes.clone();
         lanes.iter().for_each(|lane| lane.waker.notify());
     }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::format::{Pack, Packer, Part, Places, RunWriter, TaskEntry};
 use super::{Command, LaneReport, Outage, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
 use crate::metrics::UserMetricsExt as _;
+use crate::rejected::Keeper;
 use crate::store::{Store, StoreError};
 
 /// The number of sections or tasks that a slot uploads at once.
@@ -42,6 +43,10 @@ struct Saving {
 enum Upload {
     Parts(Vec<Part>),
     Runs(Box<SealedTask>),
+    /// The slot's rejected records.
+    Rejected(Keeper),
+    /// Applies the rejected records of the checkpoint with this number, which has committed.
+    RejectedCommit(Keeper, u64),
 }
 
 /// The result of an [`Upload`].
@@ -49,6 +54,7 @@ enum Uploaded {
     Parts(Places),
     /// An entry that identifies the task, and has its runs.
     Runs(Box<TaskEntry>),
+    Rejected,
 }
 
 /// The transient errors of uploads.
@@ -133,6 +139,9 @@ impl Participant {
                         if !matches!(command, Command::Start | Command::Pause(_) | Command::Reupload(_) | Command::Outage(_)) {
                             (server.pending, explain_at) = (Some(command), Instant::now() + EXPLAIN_EVERY);
                         }
+                        if let (Command::Commit(checkpoint), Some(keeper)) = (command, self.keeper()) {
+                            server.uploads.push_back(Upload::RejectedCommit(keeper.clone(), checkpoint));
+                        }
                         self.apply(command);
                         None
                     }
@@ -141,6 +150,7 @@ impl Participant {
                         match uploaded {
                             Ok(Uploaded::Parts(places)) => server.saving.places.extend(places),
                             Ok(Uploaded::Runs(entry)) => server.saving.runs.push(*entry),
+                            Ok(Uploaded::Rejected) => {}
                             Err(error) => self.fail(format!("{}: {error}", error.code())),
                         }
                         None
@@ -159,6 +169,7 @@ impl Participant {
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
                         let error = upload_errors.lock().error.clone().or_else(|| server.full_disk.clone());
+                        let error = error.or_else(|| Some(self.keeper()?.error()?.to_string()));
                         Some(server.explain(self, error))
                     }
                 },
@@ -198,6 +209,14 @@ async fn upload(
                 participant.mark_changed();
             }
             Ok(Uploaded::Runs(Box::new(TaskEntry { runs, ..entry })))
+        }
+        Upload::Rejected(keeper) => {
+            keeper.stage().await;
+            Ok(Uploaded::Rejected)
+        }
+        Upload::RejectedCommit(keeper, checkpoint) => {
+            keeper.commit(checkpoint).await;
+            Ok(Uploaded::Rejected)
         }
     }
 }
@@ -251,6 +270,9 @@ impl Server {
                 self.saving.entries.extend(entries);
                 self.saving.pause_ns = self.saving.pause_ns.max(pause_ns);
                 self.saving.unassigned |= !all_assigned;
+                if self.saving.lanes == participant.members().lanes.len() {
+                    self.uploads.extend(participant.keeper().cloned().map(Upload::Rejected));
+                }
             }
             LaneReport::Committed(task) | LaneReport::Closed(task) => _ = self.sinks.insert(task),
             LaneReport::Finished => self.finished_lanes += 1,
@@ -292,7 +314,7 @@ impl Server {
             Command::Barrier { .. } if self.is_full && self.saving.lanes == members.lanes.len() => {
                 return (!std::mem::replace(&mut self.saving.has_passed, true)).then_some(Report::Passed);
             }
-            Command::Commit(checkpoint) if all_sinks => Report::Committed(checkpoint),
+            Command::Commit(checkpoint) if all_sinks && uploaded => Report::Committed(checkpoint),
             Command::Close { .. } if all_sinks => Report::Closed,
             _ => return None,
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use squall_types::{Anchor, EdgeId, Incarnation, RootId, Sequence, TaskId};
 
 use crate::inbox::{Inbox, Message, WakeReceiver};
+use crate::rejected::HeldAcks;
 
 /// A lane's message to a spout lane's ledgers: acked edges, failed roots and extended roots.
 #[derive(Clone, Debug, Default)]
@@ -107,6 +108,8 @@ pub struct AckOut {
     unwoken: bool,
     /// Records that name no spout task of this topology.
     foreign: u64,
+    /// The acks that wait until rejected records are stored.
+    held: Option<HeldAcks>,
 }
 
 impl AckOut {
@@ -116,7 +119,13 @@ impl AckOut {
     /// Creates an empty buffer.
     pub fn new(routes: AckRoutes) -> Self {
         let pending = routes.lanes.iter().map(|_| AckBatch::default()).collect();
-        Self { routes, pending, since_ns: u64::MAX, unwoken: false, foreign: 0 }
+        Self { routes, pending, since_ns: u64::MAX, unwoken: false, foreign: 0, held: None }
+    }
+
+    /// Makes acks wait for the slot's rejected records.
+    #[must_use]
+    pub fn holding(self, held: Option<HeldAcks>) -> Self {
+        Self { held, ..self }
     }
 
     #[inline]
@@ -145,9 +154,25 @@ impl AckOut {
     /// Acks an edge. Consecutive edges of one root are merged.
     #[inline]
     pub fn ack(&mut self, anchor: Anchor) {
-        if !anchor.root.is_some() {
-            return;
+        if anchor.root.is_some() && !self.held.as_mut().is_some_and(|held| held.hold(anchor)) {
+            self.record_ack(anchor);
         }
+    }
+
+    /// Records the held acks whose records are stored, and keeps the roots of the others from timing out.
+    #[cold]
+    fn release_held(&mut self, now_ns: u64) {
+        while let Some(anchor) = self.held.as_mut().and_then(HeldAcks::release) {
+            self.record_ack(anchor);
+        }
+        for spout in self.held.as_mut().map_or_default(|held| held.stalled(now_ns)) {
+            self.extend(AckBatch::stall_marker(spout));
+        }
+        self.touch(now_ns);
+    }
+
+    #[inline]
+    fn record_ack(&mut self, anchor: Anchor) {
         if !self.routes.also.is_empty() {
             self.each_other(anchor.root, |batch| batch.ack(anchor));
         }
@@ -229,6 +254,10 @@ impl AckOut {
     /// Sends the full batches. Sends all if the oldest record exceeds `max_age_ns`, or that is `None`. `wake` selects
     /// when the ledgers' lanes are woken.
     pub fn flush(&mut self, now_ns: u64, max_age_ns: Option<u64>, wake: WakeReceiver) {
+        if self.held.as_ref().is_some_and(|held| !held.is_empty()) {
+            self.release_held(now_ns);
+        }
+
         let old = |age| self.since_ns != u64::MAX && now_ns.saturating_sub(self.since_ns) >= age;
         let everything = max_age_ns.is_none_or(old);
         for (batch, inbox) in self.pending.iter_mut().zip(&*self.routes.lanes) {

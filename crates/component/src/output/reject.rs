@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall_proto::live::{PUBLIC_REJECTION_METRIC, REJECTION_METRIC};
+use squall_types::rejected::{Content, Retry};
 use squall_types::setting::{InvalidSetting, Setting};
 use squall_types::topology::Fields;
 use squall_types::{Column, ComponentId, DataType, Message, TaskId, Value};
@@ -14,6 +15,7 @@ use crate::health::HealthReporter;
 use crate::live::{Live, escape_record};
 use crate::metrics::{Counter, Text, UserMetrics, UserMetricsExt as _};
 use crate::public_log;
+use crate::rejected::TaskKeeper;
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
@@ -59,6 +61,7 @@ pub struct Rejecter {
     last_reason: Text,
     last_public_reason: Text,
     health: HealthReporter,
+    keeper: Option<TaskKeeper>,
 }
 
 impl Rejecter {
@@ -73,6 +76,7 @@ impl Rejecter {
             last_reason: metrics.text(REJECTION_METRIC),
             last_public_reason: metrics.text(PUBLIC_REJECTION_METRIC),
             health: metrics.health(info),
+            keeper: info.task_keeper(),
         }
     }
 
@@ -124,6 +128,13 @@ impl Rejecter {
             public_log::write(Level::WARN, &line);
         }
         self.on_error
+    }
+
+    /// Keeps a rejected record, given its text, position and reason, if the topology keeps those that reach no sink.
+    pub fn keep(&self, texts: [&str; 3], content: impl FnOnce(&TaskKeeper) -> Content) {
+        if let Some(keeper) = &self.keeper {
+            keeper.add(texts, || content(keeper), Retry::Never);
+        }
     }
 
     /// Withdraws the fatal error of a record that has since been processed.

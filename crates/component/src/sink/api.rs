@@ -298,12 +298,26 @@ impl<'a> Rows<'a> {
 ///
 /// If the call fails, its rejects are discarded, and the repeated call must push them again.
 #[derive(Debug, Default)]
-pub struct Rejects(pub(super) Vec<(Box<[Value]>, String)>);
+pub struct Rejects(pub(super) Vec<Reject>);
+
+/// A row in [`Rejects`].
+#[derive(Debug)]
+pub(super) struct Reject {
+    pub row: Box<[Value]>,
+    pub reason: String,
+    pub is_doubtful: bool,
+}
 
 impl Rejects {
     /// Rejects a row.
     pub fn push(&mut self, row: &[Value], reason: impl fmt::Display) {
-        self.0.push((row.into(), reason.to_string()));
+        self.0.push(Reject { row: row.into(), reason: reason.to_string(), is_doubtful: false });
+    }
+
+    /// Rejects a row for which the sink would hold up other rows if it got it again, to see whether the target is at
+    /// fault. A pipeline does not retry such a row by itself.
+    pub fn push_doubtful(&mut self, row: &[Value], reason: impl fmt::Display) {
+        self.0.push(Reject { row: row.into(), reason: reason.to_string(), is_doubtful: true });
     }
 
     /// Returns the number of rows that the current call has rejected.

@@ -25,4 +25,4 @@ pub use outputs::StagedOutputs;
 pub use parts::StagedParts;
 pub use staging::{StagingArea, StagingFuture};
 pub use transactional::SinkCheckpoints;
-pub use writer::{Chunk, DynSink, Link, Progress, Rejected, SinkFactory, Writer};
+pub use writer::{Chunk, DynSink, Link, Progress, SinkFactory, Writer};

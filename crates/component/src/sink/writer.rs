@@ -24,6 +24,7 @@ use crate::health::HealthReporter;
 use crate::metrics::{Counter, Gauge};
 use crate::output::OnError;
 use crate::output::reject::{Rejecter, row_json};
+use crate::rejected::{RefusedRow, RetriedRows};
 use crate::token::Notify;
 
 /// The delay before a failed call is repeated. It doubles up to the maximum.
@@ -90,16 +91,13 @@ pub(super) enum Message {
     Barrier(u64),
 }
 
-/// A row for the `rejected` stream.
-pub type Rejected = [Value; 3];
-
 /// A writer's results since the lane last took them.
 #[derive(Default)]
 pub struct Progress {
     /// The number of chunks that have been committed. For a transactional sink, the number that have been written.
     pub chunks: usize,
     /// The rows that the sink has refused.
-    pub rejected: Vec<Rejected>,
+    pub rejected: Vec<RefusedRow>,
     /// The time spent in the sink's calls.
     pub busy_ns: u64,
     /// Whether a failed call is being retried.
@@ -132,6 +130,8 @@ pub struct Link {
     pub checkpoints: Option<SinkCheckpoints>,
     /// Whether the sink has no transactions and [`DEFER_SETTING`](super::DEFER_SETTING) applies.
     pub defers: bool,
+    /// The rows that the task is retrying.
+    pub retried: RetriedRows,
 }
 
 impl Link {
@@ -307,7 +307,7 @@ pub(super) struct Open {
     pub rows: usize,
     pub bytes: usize,
     pub refused: usize,
-    pub rejected: Vec<Rejected>,
+    pub rejected: Vec<RefusedRow>,
     waited: Duration,
 }
 
@@ -452,13 +452,22 @@ impl Driver {
     }
 
     pub(super) fn apply_rejects(&self, schema: &Schema, rejects: &Rejects, open: &mut Open) -> Result<(), Stopped> {
-        for (row, reason) in &rejects.0 {
+        for super::api::Reject { row, reason, is_doubtful } in &rejects.0 {
             let position = schema.component().as_str();
             open.refused += 1;
             let record = || row_json(schema.fields().iter(), row);
             let message = squall_types::Message::new("the sink or its target refuses the row", reason);
-            match self.link.rejecter.record(record, position, message) {
-                OnError::Reject => open.rejected.push([record().into(), position.into(), reason.as_str().into()]),
+
+            // A row that is refused again has been counted before.
+            let is_retry = self.link.retried.contains(row);
+            let policy = if is_retry { OnError::Reject } else { self.link.rejecter.record(record, position, message) };
+            match policy {
+                OnError::Reject => open.rejected.push(RefusedRow {
+                    texts: [record(), position.to_owned(), reason.clone()],
+                    values: row.clone(),
+                    is_doubtful: *is_doubtful,
+                    is_retry,
+                }),
                 OnError::Skip => {}
                 OnError::Fail => return Err(Stopped(None)),
             }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use squall_types::rejected::Origin;
 use squall_types::{RowWriter, Timestamp, Value};
 
 /// Consecutive records of one split. Build it on any thread and pass it to
@@ -52,6 +53,10 @@ pub struct RejectedRecord {
     pub key: Option<Vec<u8>>,
     /// Whether `record` has only the first bytes, because the record is too large.
     pub is_truncated: bool,
+    /// The last values that its row would have had, which do not come from its bytes.
+    pub extras: Vec<Value>,
+    /// The way in which it was read. Without this, it cannot be decoded again.
+    pub origin: Option<Origin>,
 }
 
 impl RecordBatch {
@@ -94,6 +99,8 @@ impl RecordBatch {
             summary: None,
             key: None,
             is_truncated: false,
+            extras: Vec::new(),
+            origin: None,
         });
     }
 
@@ -116,6 +123,17 @@ impl RecordBatch {
         if let Some(record) = self.rejected.last_mut() {
             self.heap_bytes += key.len();
             record.key = Some(key.to_vec());
+        }
+    }
+
+    /// Lets a pipeline resend the record that was rejected last. `extras` are the values that its row would have had
+    /// after the decoded fields.
+    pub fn set_rejected_origin(&mut self, origin: Origin, extras: &[Value]) {
+        if let Some(record) = self.rejected.last_mut() {
+            self.heap_bytes +=
+                origin.bytes() + size_of_val(extras) + extras.iter().map(Value::heap_bytes).sum::<usize>();
+            record.origin = Some(origin);
+            record.extras = extras.to_vec();
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::event_time::SplitClock;
+use squall_types::rejected::{Content, Undecoded};
 use squall_types::{Behind, ComponentId, Message, Timestamp, Value};
 
 use super::batch::Gap;
@@ -135,6 +136,8 @@ pub(super) struct Intake {
     pub has_late_reader: bool,
     rejected_stream: StreamHandle,
     rejected_width: usize,
+    /// The number of fields that the source itself produces.
+    own_width: usize,
     rejecter: Rejecter,
     records: Counter,
     pub late: LateTally,
@@ -156,6 +159,7 @@ impl Intake {
         Ok(Self {
             component: context.component().clone(),
             event_time: event_time.transpose()?,
+            own_width: fields.len() - usize::from(settings.arrival_field.is_some()),
             fields,
             late_stream: context.stream(LATE)?,
             has_late_reader: false,
@@ -170,6 +174,16 @@ impl Intake {
 
     pub fn width(&self) -> usize {
         self.fields.len()
+    }
+
+    /// Returns the fields that the source itself produces.
+    pub fn own_fields(&self) -> &[String] {
+        &self.fields[..self.own_width]
+    }
+
+    /// Returns the index of the field that holds the event time, unless there is none or it is computed.
+    pub fn time_field(&self) -> Option<usize> {
+        self.event_time.as_ref().filter(|(rules, _)| rules.computed.is_none()).map(|(_, field)| *field)
     }
 
     /// Sorts the next records of a batch from `split`, at most `max_records` of them.
@@ -306,10 +320,27 @@ impl Intake {
             let key = undecoded.and_then(|it| it.key.as_deref());
             let exact = [bytes, key].into_iter().map(|it| it.map_or(Value::Null, |it| Value::Bytes(it.into())));
 
-            let texts: [Value; 3] = [record().into(), position.into(), reason.text().into()];
+            let record = record();
+            let content = |_: &_| undecoded.map_or(Content::Derived, |bad| self.content(bad));
+            self.rejecter.keep([&record, position, reason.text()], content);
+
+            let texts: [Value; 3] = [record.into(), position.into(), reason.text().into()];
             found.rejected.push(texts.into_iter().chain(exact).take(self.rejected_width));
         }
         policy != OnError::Fail
+    }
+
+    /// Returns the data from which a record can be decoded again.
+    fn content(&self, bad: &RejectedRecord) -> Content {
+        let first_extra = self.own_width.checked_sub(bad.extras.len()).filter(|_| !bad.is_truncated);
+        let Some((first_extra, origin)) = first_extra.zip(bad.origin.clone()) else { return Content::Derived };
+
+        Content::Undecoded(Undecoded {
+            bytes: bad.record.clone(),
+            key: bad.key.clone(),
+            extras: self.own_fields()[first_extra..].iter().cloned().zip(bad.extras.iter().cloned()).collect(),
+            origin,
+        })
     }
 
     /// Removes the diverted rows from `run`, and returns the runs of all streams that have rows.

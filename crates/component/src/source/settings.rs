@@ -7,6 +7,7 @@ use std::time::Duration;
 use squall_engine::event_time::Rules;
 use squall_types::{Column, DataType, Timestamp, Value};
 
+use super::Redecoder;
 use crate::output::{OnError, rejected_columns};
 
 /// The handling of a row that is behind its split's watermark.
@@ -165,6 +166,8 @@ pub struct SourceSettings {
     pub continues_after_end: bool,
     /// Whether the stream of rejected records also has the columns `bytes` and `key`. Defaults to `false`.
     pub rejected_bytes: bool,
+    /// Decodes the kept records that a pipeline resends. Without it, they cannot be resent.
+    pub redecoder: Option<Redecoder>,
 }
 
 impl Default for SourceSettings {
@@ -181,6 +184,7 @@ impl Default for SourceSettings {
             arrival_field: None,
             continues_after_end: false,
             rejected_bytes: false,
+            redecoder: None,
         }
     }
 }
@@ -226,6 +230,12 @@ impl SourceSettings {
     /// Returns the handling of bad records, if it has been set.
     pub fn explicit_on_error(&self) -> Option<OnError> {
         (self.has_explicit_on_error || self.on_error != OnError::default()).then_some(self.on_error)
+    }
+
+    /// Sets the function that decodes the kept records which a pipeline resends.
+    #[must_use]
+    pub fn redecoder(self, redecoder: Redecoder) -> Self {
+        Self { redecoder: Some(redecoder), ..self }
     }
 
     /// Sets whether failed and lost rows are emitted again.

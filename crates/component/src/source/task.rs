@@ -18,6 +18,7 @@ use super::intake::{Cursor, Intake, Times};
 use super::pieces::Pieces;
 use super::rate::Permit;
 use super::replay::Limits;
+use super::resend::Kept;
 use super::rewind::Barrier;
 use super::shared::Shared;
 use super::splits::{Splits, Stop};
@@ -70,7 +71,7 @@ pub(super) struct Task {
     pub source: Box<dyn DynSource>,
     pub shared: Arc<Shared>,
     pub index: usize,
-    clock: Clock,
+    pub clock: Clock,
     pub waker: SpoutWaker,
     pub settings: SourceSettings,
     tracked: bool,
@@ -85,7 +86,9 @@ pub(super) struct Task {
     pub aligner: Aligner,
     /// The batch that is partly read.
     pub current: Option<(Cursor, BatchEnd)>,
-    intake: Intake,
+    pub intake: Intake,
+    /// The task's part in keeping rejected records, if the topology keeps them.
+    pub kept: Option<Kept>,
     pub tracker: Tracker,
     pub window: Window<BatchEnd>,
     unacked_bytes: usize,
@@ -157,6 +160,7 @@ impl Task {
             reports: Reports { events: VecDeque::new(), gauges: Vec::new() },
             current: None,
             intake,
+            kept: Kept::open(context),
             tracker: Tracker::new(settings.event_time.as_ref().map(EventTime::rules)),
             aligner: Aligner::default(),
             window: Window::new(settings.replay_in_order),
@@ -220,6 +224,9 @@ impl Task {
             return Next::More;
         }
         let update_ns = self.update_ns + if self.is_quiet(now_ns) { QUIET_DELAY_NS } else { 0 };
+        if done && !self.draining {
+            self.end_resends();
+        }
         let wait_ns = wake_ns.min(update_ns).saturating_sub(now_ns);
         self.waiting = wait_ns > 0;
         match wait_ns {
@@ -246,7 +253,7 @@ impl Task {
     }
 
     /// Returns `true` if a fatal error or a barrier keeps the task from reading.
-    fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.halted || self.barrier.as_ref().is_some_and(Barrier::is_holding)
     }
 
@@ -255,14 +262,16 @@ impl Task {
             self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES;
         let all_wait =
             (1..=self.aligner.waiting().len()).contains(&self.tracker.unfinished()) && self.splits.is_settled();
-        has_memory && !all_wait && !self.draining && !self.is_held() && !self.has_input() && !self.window.has_unsent()
+        let is_free = !self.is_held() && !self.has_input() && !self.window.has_unsent() && !self.waits_for_keeper();
+        has_memory && !all_wait && !self.draining && is_free
     }
 
     /// Returns `true` if the task may read the records that the source has handed over. A draining task reads them all,
     /// unless it has a rate limit. It then only completes the current batch, which the next run would otherwise repeat.
     fn may_read(&self) -> bool {
         let limited = self.draining && self.settings.rate.is_some();
-        !self.is_held() && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
+        let has_input = if limited { self.shared.durable && self.current.is_some() } else { self.has_input() };
+        has_input && !self.is_held() && !self.kept.as_ref().is_some_and(Kept::has_rows_in_flight)
     }
 
     pub fn has_no_more_splits(&self) -> bool {
@@ -275,11 +284,12 @@ impl Task {
             && !self.halted
             && self.window.is_empty()
             && !self.tracker.is_settling()
+            && self.kept.as_ref().is_none_or(Kept::is_finished)
     }
 
     pub fn is_drained(&self) -> bool {
         let gave_up = self.halted && !self.settings.replay || self.failures > 0 && *self.shared.slot_failed.borrow();
-        gave_up || self.window.is_empty() && !self.may_read()
+        gave_up || self.window.is_empty() && !self.may_read() && self.kept.as_ref().is_none_or(Kept::is_stored)
     }
 
     pub fn halt(&mut self, cause: &str) {
@@ -348,7 +358,7 @@ impl Task {
                 }
             } else if self.window.has_unsent() {
                 break;
-            } else {
+            } else if !self.resend(now_ns) {
                 self.pieces.sent(now_ns);
                 let has_emitted = wake_ns == now_ns;
                 if !self.may_read() || has_emitted && out.pace().is_some() {
@@ -490,6 +500,7 @@ impl Task {
             }
         }
         self.intake.late.report();
+        self.inspect_keeper();
         self.update_event_time(now_ns)
     }
 
@@ -503,11 +514,27 @@ impl Task {
         }
     }
 
+    /// Returns the next batch whose rows are acked, and whose rejected records are stored.
+    fn pop_committable(&mut self) -> Option<BatchEnd> {
+        while let Some(end) = self.window.pop_acked() {
+            self.unacked_bytes -= end.bytes;
+            self.shared.unacked_bytes.fetch_sub(end.bytes, Relaxed);
+            match self.kept.as_mut().filter(|_| self.barrier.is_none()) {
+                Some(kept) => kept.hold(end),
+                None => return Some(end),
+            }
+        }
+
+        let kept = self.kept.as_mut()?;
+        if self.window.is_empty() && kept.settle() {
+            self.shared.mark_changed();
+        }
+        kept.release()
+    }
+
     /// Commits the position up to which all rows are acked.
     fn commit_acked(&mut self) {
-        while let Some(BatchEnd { split, position, high, bytes, is_heartbeat, .. }) = self.window.pop_acked() {
-            self.unacked_bytes -= bytes;
-            self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
+        while let Some(BatchEnd { split, position, high, is_heartbeat, .. }) = self.pop_committable() {
             self.splits.check_history(self.source.as_ref(), split.0, &position);
             match position.encode() {
                 Ok(position) => self.splits.record(split.0, Some(position), high),

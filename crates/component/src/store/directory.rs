@@ -20,6 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use squall_types::cluster::checkpoint_files::{HEAD_KEY, is_valid_name};
 use squall_types::codes;
+use squall_types::rejected::FileId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
@@ -160,7 +161,8 @@ impl DirectoryStore {
                 delete_unfinished(&path).map_err(failed)?;
                 // Refuse files without a head. The head is always written first, so it was lost, and a run would start
                 // empty and delete the files.
-                let has_files = list(&path).map_err(failed)?.iter().any(|name| is_valid_name(name));
+                let is_of_checkpoint = |name: &String| is_valid_name(name) && FileId::parse(name).is_none();
+                let has_files = list(&path).map_err(failed)?.iter().any(is_of_checkpoint);
                 if has_files && !path.join(file_name(HEAD_KEY)).try_exists().map_err(failed)? {
                     let message = format!(
                         "{} has checkpoint files, but no list of them; restore the whole directory with its .cell \

@@ -9,6 +9,8 @@ use squall_types::topology::rebuild::Part;
 use squall_types::topology::{Checked, Config, Keying, StreamDecl, Tables};
 use squall_types::{ComponentId, TaskId};
 
+use crate::rejected::{Keeper, TaskKeeper};
+
 pub use fencing::{Fencing, FencingExt, FencingToken};
 pub use sleeper::{Sleeper, SleeperExt};
 
@@ -45,9 +47,16 @@ pub struct TaskInfo {
     pub sleeper: Sleeper,
     /// The task's part in a rebuild, if its generation begins with one.
     pub rebuild: Option<Part>,
+    /// The slot's keeper of rejected records, if the topology keeps them.
+    pub keeper: Option<Keeper>,
 }
 
 impl TaskInfo {
+    /// Returns the task's access to the kept records, if the topology keeps them.
+    pub fn task_keeper(&self) -> Option<TaskKeeper> {
+        self.keeper.as_ref()?.task(&self.component, self.index)
+    }
+
     /// Returns the component's [stored name](squall_types::topology::Component::stored_name).
     pub fn stored_name(&self) -> &str {
         let component = self.topology.as_deref().and_then(|it| Some(it.component(it.index_of(&self.component)?)));

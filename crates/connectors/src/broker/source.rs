@@ -41,6 +41,7 @@ pub(crate) fn add_source<'a, S: Session>(
 ) -> Result<SpoutDeclarer<'a>, OptionError> {
     let (options, layout) = (Arc::new(options), Arc::new(columns.layout(settings.explicit_on_error(), pushdown)?));
     let has_event_time = settings.event_time.is_some();
+    let settings = settings.redecoder(layout.decoder.redecoder());
     Ok(topology.source(id, settings, move || BrokerSource::<S> {
         options: options.clone(),
         layout: layout.clone(),

@@ -35,6 +35,8 @@ pub(crate) struct Refusal {
     pub reason: String,
     /// Whether the transaction of another task may still make the row acceptable.
     pub can_wait: bool,
+    /// Whether the table may be at fault, so that the sink would hold the row if it got it again.
+    pub is_suspect: bool,
 }
 
 /// The reason for each refused row, with the row's index in the task's output, in order.
@@ -82,7 +84,8 @@ pub(crate) struct Committed {
 impl Committed {
     /// Creates a result whose refusals are final.
     pub(crate) fn new(ending: Ending, refused: Refused, history: History<'_>) -> Self {
-        let refused = refused.into_iter().map(|(row, reason)| (row, Refusal { reason, can_wait: false }));
+        let refused =
+            refused.into_iter().map(|(row, reason)| (row, Refusal { reason, can_wait: false, is_suspect: false }));
         Self { ending, refused: refused.collect(), suspects: history.suspects }
     }
 

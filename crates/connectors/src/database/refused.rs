@@ -75,7 +75,8 @@ mod tests {
     async fn a_refused_row_is_missing_unless_a_later_row_has_replaced_it() {
         let input = ["id", "n"].map(|name| Column::new(name, DataType::Int));
         let staged = StagedRows::new(&input, [1, 10, 2, 20, 2, 21, 1, 11, 3, 30].map(Value::Int).into());
-        let refused = [0, 2, 4].map(|index| (index, Refusal { reason: "refused".into(), can_wait: false }));
+        let refused =
+            [0, 2, 4].map(|index| (index, Refusal { reason: "refused".into(), can_wait: false, is_suspect: false }));
 
         for (key, expected) in [(vec!["id".to_owned()], vec![2, 21, 3, 30]), (vec![], vec![1, 10, 2, 21, 3, 30])] {
             let rows = missing(&mut Output::Whole(&staged), &input, &key, &refused).await.unwrap();

@@ -254,7 +254,11 @@ impl<D: Database> TableSink<D> {
 
         self.checked = writer;
         for (row, refusal) in std::mem::take(&mut self.refused) {
-            rejects.push(&row, refusal.reason);
+            if refusal.is_suspect {
+                rejects.push_doubtful(&row, refusal.reason);
+            } else {
+                rejects.push(&row, refusal.reason);
+            }
         }
         Ok(())
     }

@@ -200,6 +200,7 @@ impl SourceConnector for FileSourceOptions {
         let (make, has_event_time) =
             (self.factory(settings.explicit_on_error(), pushdown)?, settings.event_time.is_some());
         let pool = PoolSettings { follow: self.follow, has_event_time, on_loss: self.loss_option() };
+        let settings = settings.redecoder(make().decoder.redecoder());
         Ok(topology.source(id, settings, move || Pool::new(make(), pool)))
     }
 }

@@ -499,7 +499,7 @@ impl Sink for HttpSink {
             if self.fails
                 && let Some((row, reason)) = self.refused.pop()
             {
-                rejects.push(&row, reason);
+                rejects.push_doubtful(&row, reason);
                 return Err(SinkError::stopped_at_row());
             }
         }
@@ -511,7 +511,7 @@ impl Sink for HttpSink {
             }
         }
         self.refusals.committed();
-        self.refused.drain(..).for_each(|(row, reason)| rejects.push(&row, reason));
+        self.refused.drain(..).for_each(|(row, reason)| rejects.push_doubtful(&row, reason));
         Ok(())
     }
 }

@@ -163,6 +163,7 @@ impl SourceConnector for IngestOptions {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let fields: Vec<_> = columns.into_iter().map(|column| column.name).collect();
         let (options, decoder) = (self.clone(), Decoder::new(&self.decode, pushdown).map_err(option_error)?);
+        let settings = settings.redecoder(decoder.redecoder());
         let factory = move || task::Ingest::new(options.clone(), fields.clone(), decoder.clone());
         Ok(topology.source(id, settings.rewind(Rewind::Acked), factory))
     }

@@ -162,6 +162,7 @@ impl<O: Origin> SourceFactory<O> {
     ) -> SpoutDeclarer<'a> {
         let (follow, has_event_time) = (self.follow.is_some(), settings.event_time.is_some());
         let pool = PoolSettings { follow, has_event_time, on_loss: self.on_loss };
+        let settings = settings.redecoder(self.decoder.redecoder());
         let source = move || ObjectSource { settings: self.clone(), listing: Listing::default(), running: None };
         topology.source(id, settings, move || Pool::new(source(), pool))
     }

@@ -200,7 +200,9 @@ impl<'a> Attempt<'a> {
     async fn finish(mut self, outputs: &mut [(usize, Output<'_>)]) -> Result<Applied, Stop> {
         for (place, row) in std::mem::take(&mut self.blocked.rows) {
             let can_wait = row.tie.is_some_and(|tie| tie.is_split);
-            self.applied.refused.insert(place, Refusal { reason: row.reason.unwrap_or_default(), can_wait });
+            self.applied
+                .refused
+                .insert(place, Refusal { reason: row.reason.unwrap_or_default(), can_wait, is_suspect: false });
         }
 
         for (index, (member, output)) in outputs.iter_mut().enumerate() {
@@ -268,7 +270,7 @@ impl<'a> Attempt<'a> {
                 "the key column `{}` is null; filter such rows out, use coalesce, or make the unique index NULLS NOT DISTINCT",
                 part.writer.input[*column].name
             );
-            self.applied.refused.insert(part.place(index), Refusal { reason, can_wait: false });
+            self.applied.refused.insert(part.place(index), Refusal { reason, can_wait: false, is_suspect: false });
             false
         });
     }
@@ -363,6 +365,7 @@ impl<'a> Attempt<'a> {
             copies_tables: self.history.copies_tables,
         };
 
+        let is_suspect = cause.suspect(circumstances).is_some();
         if let Some(mut suspect) = cause.suspect(circumstances) {
             if let (Cause::NoPartition, Some(details)) = (cause, error.as_db_error()) {
                 let judged = partitions::judge(session.client(), details, &part.writer.input, part.rows[index]).await;
@@ -376,7 +379,7 @@ impl<'a> Attempt<'a> {
             self.applied.suspects += 1;
             self.applied.has_suspects = true;
         }
-        self.applied.refused.insert(part.place(index), Refusal { reason, can_wait: false });
+        self.applied.refused.insert(part.place(index), Refusal { reason, can_wait: false, is_suspect });
         Ok(())
     }
 }

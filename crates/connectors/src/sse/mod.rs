@@ -121,6 +121,7 @@ impl SourceConnector for SseOptions {
         };
         let factory = subscription::factory(protocol, self.check(), &self.decode, pushdown)?;
         let rewind = if self.replayable { Rewind::Replayable } else { Rewind::Never };
+        let settings = settings.redecoder(factory().redecoder());
         Ok(topology.source(id, settings.rewind(rewind), factory))
     }
 }

@@ -131,6 +131,14 @@ struct Unassigned<P: Protocol> {
     reports: reader::Reports,
 }
 
+impl<P: Protocol> Subscription<P> {
+    /// Returns the function that decodes the source's kept records.
+    #[cfg(any(feature = "sse", feature = "websocket"))]
+    pub(crate) fn redecoder(&self) -> squall_component::source::Redecoder {
+        self.decoder.redecoder()
+    }
+}
+
 impl<P: Protocol> Source for Subscription<P> {
     type Position = P::Position;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use squall_proto::live::{declared_name, reaches_sink};
 use squall_proto::v1;
+use squall_types::codes;
+use squall_types::rejected::KEEPING;
 use squall_types::topology::{Checked, Topology};
 use tonic::{Request, Response};
 
@@ -174,12 +176,25 @@ fn concerns(topology: &str, checked: Option<&Checked>, component: &v1::Component
 fn lost_rejects(topology: &Checked, component: &v1::ComponentStats) -> Option<v1::Concern> {
     let (id, count) = (&component.component, component.counters.get("rejected").filter(|count| **count > 0)?);
     let index = topology.index_of(&id.as_str().into())?;
-    (!reaches_sink(topology, index, "rejected")).then(|| v1::Concern {
+    if reaches_sink(topology, index, "rejected") {
+        return None;
+    }
+
+    let name = &topology.topology().name;
+    let rejected = format!("{} has rejected {count} record(s)", declared_name(topology, id));
+    let (code, cause, next_step) = if KEEPING.is_set(&topology.topology().config) {
+        (codes::RECORDS_KEPT, rejected, format!("squall rejected {name} --state FOLDER lists them by cause"))
+    } else {
+        let next_step = "send its stream `rejected` to a sink; the terminal's output has the first reasons";
+        (codes::ROWS_DROPPED, format!("{rejected} that reach no sink"), next_step.to_owned())
+    };
+
+    Some(v1::Concern {
         health: v1::Health::Amber.into(),
-        subject: format!("topology {}", topology.topology().name),
-        code: squall_types::codes::ROWS_DROPPED.to_string(),
-        cause: format!("{} has rejected {count} record(s) that reach no sink", declared_name(topology, id)),
-        next_step: "send its stream `rejected` to a sink; the terminal's output has the first reasons".to_owned(),
+        subject: format!("topology {name}"),
+        code: code.to_string(),
+        cause,
+        next_step,
         ..v1::Concern::default()
     })
 }

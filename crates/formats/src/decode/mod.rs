@@ -11,6 +11,7 @@ mod direct;
 pub(crate) mod folders;
 pub(crate) mod inspect;
 pub(crate) mod json;
+mod kept;
 pub(crate) mod local_time;
 mod pattern;
 pub(crate) mod plan;
@@ -27,6 +28,7 @@ use std::{fmt, mem};
 
 use squall::{RecordBatch, Timestamp, Value};
 use squall_component::source::Precompute;
+use squall_types::rejected::{CsvHeader, FileOrigin, Origin};
 use squall_types::{Message, strip_bom};
 
 use self::coverage::Tally;
@@ -92,6 +94,10 @@ pub trait Output {
     fn oversized(&mut self, prefix: &[u8], position: String, reason: Message) {
         self.rejected(prefix, position, reason);
     }
+    /// Receives the file of the record that was rejected last, if that record can be decoded again.
+    fn rejected_from(&mut self, file: FileOrigin) {
+        let _ = file;
+    }
 }
 
 impl Output for RecordBatch {
@@ -114,6 +120,10 @@ impl Output for RecordBatch {
         self.reject_truncated(prefix, position, reason.to_string());
         summarize(self, &reason);
     }
+
+    fn rejected_from(&mut self, file: FileOrigin) {
+        self.set_rejected_origin(Origin::File(file), &[]);
+    }
 }
 
 /// Gives the last rejected record of a batch the summary of its reason.
@@ -121,6 +131,17 @@ fn summarize(batch: &mut RecordBatch, reason: &Message) {
     if let Some(summary) = reason.summary() {
         batch.set_rejected_summary(summary);
     }
+}
+
+/// Describes the file of a chunk.
+#[cold]
+fn origin_of(chunk: &Chunk) -> FileOrigin {
+    let header = chunk.header.as_deref().map(|header| CsvHeader {
+        names: header.names.clone(),
+        delimiter: header.dialect.delimiter,
+        is_padded: header.dialect.padded,
+    });
+    FileOrigin { name: chunk.name.to_string(), header }
 }
 
 /// Decodes records into rows. Clones are cheap, and each thread uses its own.
@@ -421,6 +442,10 @@ impl Decoder {
             if let Err(reason) = result {
                 self.unusual.is_irregular = true;
                 out.rejected(bytes, format!("{}:{}", chunk.name, record.line), reason);
+                // The bounds of a record with a defect are not certain.
+                if record.defect.is_none() {
+                    out.rejected_from(origin_of(chunk));
+                }
             }
         }
     }

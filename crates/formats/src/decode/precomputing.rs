@@ -71,6 +71,10 @@ impl<O: Output> Output for Precomputing<'_, O> {
         self.out.rejected(record, position, reason);
     }
 
+    fn rejected_from(&mut self, file: squall_types::rejected::FileOrigin) {
+        self.out.rejected_from(file);
+    }
+
     fn oversized(&mut self, prefix: &[u8], position: String, reason: Message) {
         self.out.oversized(prefix, position, reason);
     }

@@ -9,6 +9,7 @@ use squall_control::leader::trial::ack_deadline;
 use squall_control::{Deployed, State};
 use squall_proto::live::{declared_name, reaches_sink};
 use squall_proto::v1;
+use squall_types::rejected::KEEPING;
 use squall_types::topology::Checked;
 use squall_types::{Message, codes};
 
@@ -24,6 +25,32 @@ pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v
     let subject = format!("topology {}", topology.name());
     let drops = drops(topology.shape().checked(), ack_deadline(topology).is_some(), progress);
     drops.into_iter().map(|(cause, next_step)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step)).collect()
+}
+
+/// Returns an issue for each component that has recently added records to the store of rejected ones.
+pub(super) fn kept(topology: &Deployed, progress: &VersionProgress) -> Vec<v1::Concern> {
+    let checked = topology.shape().checked();
+    let name = topology.name();
+    let mut concerns = Vec::new();
+
+    for (index, component) in checked.components().iter().enumerate().filter(|_| keeps_rejected(checked)) {
+        let Some(it) = progress.components.get(component.id.as_str()) else { continue };
+        let Count { total, since } = it.rejected;
+        if since.is_some_and(|since| since < SHOWN_FOR) && !reaches_sink(checked, index, "rejected") {
+            let id = declared_name(checked, component.id.as_str());
+            concerns.push(amber(
+                format!("topology {name}"),
+                codes::RECORDS_KEPT,
+                format!("{id} has rejected {total} record(s){}", after_colon(&it.last_rejection)),
+                format!("squall rejected {name} lists the kept records by cause, and can resend them"),
+            ));
+        }
+    }
+    concerns
+}
+
+fn keeps_rejected(topology: &Checked) -> bool {
+    KEEPING.is_set(&topology.topology().config)
 }
 
 /// An issue of a finished topology. It is stored as a JSON array.
@@ -53,7 +80,8 @@ pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
 fn last_issues(topology: &Deployed, view: &View) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     if let Some(progress) = view.progress_of(topology) {
-        pairs.extend(concerns(topology, progress).into_iter().map(|it| (it.cause, it.next_step)));
+        let issues = concerns(topology, progress).into_iter().chain(kept(topology, progress));
+        pairs.extend(issues.map(|it| (it.cause, it.next_step)));
         // Save the components' own issues too, such as late rows, because they disappear when the slots stop.
         for (id, component) in &progress.components {
             let id = declared_name(topology.shape().checked(), id);
@@ -96,7 +124,7 @@ fn drops(topology: &Checked, replays: bool, progress: &VersionProgress) -> Vec<(
         let (stage, id) = (&component.id, declared_name(topology, component.id.as_str()));
         let streams: BTreeSet<_> = component.streams.iter().map(|it| it.id.as_str()).collect();
         let is_lost = |stream: &str| streams.contains(stream) && !reaches_sink(topology, index, stream);
-        if let Some(count) = recent(rejected).filter(|_| is_lost("rejected")) {
+        if let Some(count) = recent(rejected).filter(|_| is_lost("rejected") && !keeps_rejected(topology)) {
             let reason = after_colon(&it.last_rejection);
             drops.push((
                 format!("{id} has rejected {count} record(s) that reach no sink{reason}"),

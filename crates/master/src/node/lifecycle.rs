@@ -19,6 +19,7 @@ use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::live_server::LiveServer;
 use squall_proto::v1::nodes_server::NodesServer;
 use squall_proto::v1::pipelines_server::PipelinesServer;
+use squall_proto::v1::rejected_server::RejectedServer;
 use squall_proto::v1::results_server::ResultsServer;
 use squall_proto::v1::secrets_server::SecretsServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
@@ -42,6 +43,7 @@ use crate::api::services::link::{LinkService, MAX_MESSAGE};
 use crate::api::services::live::LiveService;
 use crate::api::services::nodes::NodesService;
 use crate::api::services::pipelines::PipelinesService;
+use crate::api::services::rejected::RejectedService;
 use crate::api::services::result_feed::FeedService;
 use crate::api::services::results::ResultsService;
 use crate::api::services::secrets::SecretsService;
@@ -255,6 +257,7 @@ fn open(
         .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(file_limit))
         .add_service(BucketServer::new(BucketService(core.clone())).max_decoding_message_size(limit))
         .add_service(BucketAccessServer::new(BucketService(core.clone())).max_decoding_message_size(limit))
+        .add_service(RejectedServer::new(RejectedService(core.clone())).max_decoding_message_size(limit))
         .add_service(CheckpointsServer::new(CheckpointsService(core.clone())).max_decoding_message_size(limit))
         .add_service(FileReplicasServer::new(ReplicaService(core.clone())).max_decoding_message_size(file_limit))
         .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));

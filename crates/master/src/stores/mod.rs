@@ -6,5 +6,6 @@ pub(crate) mod checkpoint_files;
 pub(crate) mod cluster_time;
 pub(crate) mod machine;
 pub(crate) mod packages;
+pub(crate) mod rejected;
 pub(crate) mod secret_key;
 pub(crate) mod shared;

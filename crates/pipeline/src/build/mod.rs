@@ -1,5 +1,6 @@
 //! Builds a topology from a checked pipeline.
 
+mod kept;
 mod pushdown;
 mod python;
 mod result;
@@ -150,6 +151,7 @@ impl Pipeline {
                 problems.into_error(&self.quotable)
             })?;
         }
+        builder.keep_rejected();
 
         if (plan.delivers_net_changes() && matches!(target, Target::Local | Target::Resumable))
             || (plan.looks_up_changes() && !matches!(target, Target::Cluster))

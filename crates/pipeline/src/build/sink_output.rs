@@ -26,7 +26,7 @@ impl Builder<'_> {
         self.pipeline.root.get("sink")?.get(&sink.id)?.get(key)
     }
 
-    fn output_of(&self, sink: &Component, connector: &dyn AnySink) -> SinkOutput {
+    pub(super) fn output_of(&self, sink: &Component, connector: &dyn AnySink) -> SinkOutput {
         let schema = self.pipeline.schema_of(sink);
         let delivery = self.plan.reading(sink).map(|reading| reading.delivery);
         let facts = connector.facts();

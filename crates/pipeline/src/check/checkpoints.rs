@@ -11,7 +11,17 @@ impl Checker<'_> {
     /// Returns the memory budget of state, if the file sets one.
     pub(super) fn state_memory(&mut self, root: &Node) -> Option<String> {
         let node = root.get("state").filter(|node| matches!(node.item, Item::Table(_)))?;
-        let memory = self.reader.read::<StateKeys>(node, &[])?.memory?;
+        let StateKeys { memory, max_rejected } = self.reader.read(node, &[])?;
+        match max_rejected.as_deref().map(squall_types::size::parse) {
+            Some(Err(error)) => _ = self.reader.problems.at(&node.span_of(["max_rejected"]), error.to_string()),
+            Some(Ok(0)) => {
+                let problem = self.reader.problems.at(&node.span_of(["max_rejected"]), "`max_rejected` cannot be 0");
+                problem.help("to keep no records of a component, give it on_error = \"skip\"");
+            }
+            _ => {}
+        }
+
+        let memory = memory?;
         if let Err(error) = squall::parse_state_memory(&memory) {
             self.reader.problems.at(&node.span_of(["memory"]), error);
         }

@@ -19,7 +19,7 @@ use squall_component::output::{
 use squall_component::task::TaskInfo;
 use squall_component::token::Returns;
 use squall_engine::state::TimeDomain;
-use squall_types::{Batch, KeyGroup, Mark, OwnedTuple, Schema, TaskId, Timestamp};
+use squall_types::{Batch, KeyGroup, Mark, OwnedTuple, Route, Schema, TaskId, Timestamp, Value};
 
 use super::node::{Node, Stretch, TaskCell};
 use crate::control::Control;
@@ -391,6 +391,29 @@ impl Chain {
         self.run.began_ns = began;
         self.nodes[node].tick(&mut self.run, &mut self.acks);
         self.called(node, began);
+    }
+
+    /// Gives a node's task a kept row of one of its inputs. [`step`](Self::step) processes the rows that it emits.
+    ///
+    /// The chain must be idle. Returns `false` if the task cannot take the row now.
+    pub fn resend(&mut self, node: usize, input: usize, route: Route, values: &[Value]) -> bool {
+        let schema = match self.parents[node] {
+            Some((parent, stream)) => self.nodes[parent].outputs.streams[stream].schema.clone(),
+            None => self.intakes[input].schema.clone(),
+        };
+        // The row's sender is not known any more.
+        let sources = self.nodes[node].outputs.task_ids.clone();
+        let places = Places::Routed(std::slice::from_ref(&route), &sources);
+        let rows = Rows { values, schema: &schema, rows: 1, places, behind: &[] };
+
+        let began = self.last_ns;
+        self.run.began_ns = began;
+        let cursor = std::mem::take(&mut self.nodes[node].cursor);
+        self.nodes[node].run(&rows, &mut self.run, &mut self.acks);
+        let has_taken = std::mem::replace(&mut self.nodes[node].cursor, cursor) == 1;
+
+        self.called(node, began);
+        has_taken
     }
 
     /// Passes a watermark to a node's tasks, which must all be running.

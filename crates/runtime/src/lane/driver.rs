@@ -209,6 +209,7 @@ impl<H: Head> Lane<H> {
             let busy = H::work(&mut self).await;
             self.tick().await;
             let busy = self.fire_due_timers().await || busy;
+            let busy = self.has_offers() && Box::pin(self.resend_offers()).await || busy;
             if !busy {
                 self.flush_before_idle().await;
             } else if self.chain.now_ns() >= self.flushed_ns + FLUSH_NS && !self.head.is_gathering() {
@@ -409,7 +410,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Processes the output of a callback. Returns `false` if the slot stops first.
-    async fn finish_call(&mut self) -> bool {
+    pub(super) async fn finish_call(&mut self) -> bool {
         let finished = self.pump().await;
         if finished {
             self.chain.end();

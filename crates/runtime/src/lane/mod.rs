@@ -19,6 +19,7 @@ mod node;
 mod pace;
 mod prefetch;
 mod rebuild;
+mod resend;
 mod sink;
 mod sink_barrier;
 mod spacing;

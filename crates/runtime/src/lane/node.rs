@@ -13,8 +13,9 @@ use squall_component::api::{
 use squall_component::checkpoint::Participant;
 use squall_component::clock::Clock;
 use squall_component::metrics::{NodeMetrics, StateMetrics, UserMetrics};
-use squall_component::output::reject::{Rejecter, row_json};
+use squall_component::output::reject::Rejecter;
 use squall_component::output::{AckOut, BATCH, Blocked, FlushPolicy, OnError, Outputs, RoutingTable, Run};
+use squall_component::rejected::Offers;
 use squall_component::task::TaskInfo;
 use squall_engine::backoff::RestartPolicy;
 use squall_state::{StoredError, TaskState};
@@ -131,6 +132,8 @@ pub struct Node {
     pub(super) participant: Option<Participant>,
     /// The bolt's inputs if it has keyed state, and otherwise none.
     pub inputs: Vec<Input>,
+    /// The kept rows that each task must take again. Empty unless the bolt rejects rows and the topology keeps them.
+    pub(super) offers: Vec<Offers>,
 }
 
 impl Node {
@@ -165,6 +168,7 @@ impl Node {
             emitted_until: None,
             participant: None,
             inputs: Vec::new(),
+            offers: Vec::new(),
         }
     }
 
@@ -191,6 +195,9 @@ impl Node {
             let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics)
                 .map_err(Failure::from)
                 .and_then(|rejecter| {
+                    if rejecter.is_some() {
+                        self.offers.extend(self.tasks[task].info.task_keeper().map(Offers::new));
+                    }
                     self.outputs.rejects.extend(rejecter);
                     self.prepare_one(task, clock)
                 });
@@ -314,7 +321,7 @@ impl Node {
         let dead_letter = dead_letter.filter(is_rows_fault).map(Failure::describe);
         let failure = failed.failure.or(emitted);
         if let Some(reason) = run.rejection.take().filter(|_| failure.is_none()).or(dead_letter)
-            && self.reject((task, failed.head, failed.kept), &reason, rows, run)
+            && self.reject((task, failed.head, failed.kept), (&reason, failure.is_none()), rows, run)
         {
             return;
         }
@@ -339,18 +346,22 @@ impl Node {
     }
 
     /// Rejects the row before the cursor. Returns `false` if the policy is to fail it.
-    fn reject(&mut self, (task, head, kept): (usize, u32, bool), reason: &str, rows: &Rows<'_>, run: &mut Run) -> bool {
-        let (schema, width) = (rows.schema, rows.schema.fields().len());
-        let record = row_json(schema.fields().iter(), &rows.values[(self.cursor - 1) * width..][..width]);
-        let position = match schema.stream().as_str() {
-            "default" => schema.component().to_string(),
-            stream => format!("{}.{stream}", schema.component()),
-        };
+    ///
+    /// `is_untouched` tells that the bolt has rejected the row itself, which it does before it changes state.
+    fn reject(
+        &mut self,
+        (task, head, kept): (usize, u32, bool),
+        (reason, is_untouched): (&str, bool),
+        rows: &Rows<'_>,
+        run: &mut Run,
+    ) -> bool {
+        let width = rows.schema.fields().len();
+        let values = &rows.values[(self.cursor - 1) * width..][..width];
         let anchor = run.begin(head);
         let row = Row { head, anchor, ..Row::none(u16::try_from(task).expect("tasks fit u16")) };
         let TaskCell { state, run: counts, .. } = &mut self.tasks[task];
         let mut collector = Collector::new(&mut self.outputs, state, run, row);
-        collector.reject_record(&record, &position, reason);
+        collector.reject_tuple(rows.schema, values, reason, is_untouched);
         let Row { sum, failed, .. } = collector.row();
         if sum != EdgeId::ZERO || !run.more.is_empty() {
             run.end(head, sum);

@@ -11,8 +11,9 @@ use squall_component::health::HealthReporter;
 use squall_component::metrics::UserMetricsExt as _;
 use squall_component::output::reject::Rejecter;
 use squall_component::output::{AckBatch, FlushPolicy, NO_HEAD, Origin, StreamHandle};
+use squall_component::rejected::{RefusedRow, ResentRows, SinkKeeper};
 use squall_component::sink::{
-    Batching, Chunk, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, WRITE_AFTER_CHECKPOINT, Writer,
+    Batching, Chunk, Link, Progress, SinkCheckpoints, SinkFactory, WRITE_AFTER_CHECKPOINT, Writer,
 };
 use squall_component::source::{BacklogMeter, Shared};
 use squall_component::store::Store;
@@ -32,6 +33,8 @@ const QUEUE_BYTES: usize = 8 << 20;
 const CHUNK_OVERHEAD: usize = 256;
 /// If a commit is overdue by this much, the sink is reported as having a problem even though it has returned no error.
 const OVERDUE_NS: u64 = 10_000_000_000;
+/// The number of kept rows that a task takes at once.
+const RESENT_ROWS: usize = 1_024;
 /// The number of anchors that the rejected rows of one commit may carry together.
 const MAX_REJECT_ANCHORS: usize = 1 << 18;
 
@@ -84,6 +87,8 @@ pub(super) struct SinkTask {
     failed: bool,
     /// Reports overdue commits and unwritten rows.
     health: HealthReporter,
+    /// Keeps the refused rows, if the topology does. It must learn of every chunk in `held`.
+    keeper: Option<SinkKeeper>,
 }
 
 /// The tasks of one sink executor. The lane's chain is a single node that holds the `rejected` stream.
@@ -103,6 +108,8 @@ pub struct SinkHead {
     /// The size of the rows since the last barrier. `requested` is set once it has caused a request for a checkpoint.
     pub(super) unstaged_bytes: usize,
     pub(super) requested: bool,
+    /// Whether the slot has been active, or the lane has had rows.
+    has_begun: bool,
 }
 
 impl SinkHead {
@@ -119,6 +126,7 @@ impl SinkHead {
             transactional: false,
             unstaged_bytes: 0,
             requested: false,
+            has_begun: false,
         }
     }
 
@@ -168,6 +176,9 @@ impl SinkHead {
                 self.held_bytes += held.bytes;
                 self.unstaged_bytes = self.unstaged_bytes.saturating_add(bytes);
                 task.held.push_back(held);
+                if let Some(keeper) = &mut task.keeper {
+                    keeper.pass(usize::from(batch.input), &values);
+                }
                 let schema = self.parts.schemas[usize::from(batch.input)].clone();
                 task.writer.send(Chunk { schema, values, rows: rows.len(), bytes });
             }
@@ -175,6 +186,45 @@ impl SinkHead {
         }
         let check_ns = now_ns + self.check_interval_ns();
         self.check_ns.get_or_insert(check_ns);
+    }
+
+    /// Starts the tasks' keepers. Returns `true` once all tasks may take rows.
+    fn open_keepers(&mut self) -> bool {
+        let mut are_open = true;
+        for keeper in self.tasks.iter_mut().filter_map(|task| task.keeper.as_mut()) {
+            are_open &= keeper.open();
+        }
+        are_open
+    }
+
+    /// Moves the kept rows that are due to the writers. Returns `true` if any were offered.
+    fn resend(&mut self, chain: &Chain) -> bool {
+        let now_ns = chain.now_ns();
+        let mut has_taken = false;
+
+        for (index, task) in self.tasks.iter_mut().enumerate() {
+            let Some(keeper) = task.keeper.as_mut().filter(|keeper| keeper.has_offers()) else { continue };
+            has_taken = true;
+
+            for ResentRows { input, values, rows } in keeper.resend(task.limits.max_rows.clamp(1, RESENT_ROWS)) {
+                let bytes = size_of_val(&*values) + values.iter().map(Value::heap_bytes).sum::<usize>();
+                let held =
+                    Held { rows, bytes: bytes + CHUNK_OVERHEAD, sent_ns: now_ns, taken_ns: now_ns, ..Held::default() };
+                self.held_bytes += held.bytes;
+                self.unstaged_bytes = self.unstaged_bytes.saturating_add(bytes);
+                self.meter.iter().for_each(|meter| meter.taken(rows));
+
+                task.held.push_back(held);
+                task.writer.send(Chunk { schema: self.parts.schemas[input].clone(), values, rows, bytes });
+                chain.nodes[0].metrics.tasks()[index].executed += rows as u64;
+            }
+        }
+
+        if has_taken {
+            let check_ns = now_ns + self.check_interval_ns();
+            self.check_ns.get_or_insert(check_ns);
+        }
+        has_taken
     }
 
     /// Tells the spouts that their rows are waiting for the sink, so that they do not time out. Also reports overdue
@@ -239,6 +289,16 @@ impl Head for SinkHead {
         if lane.head.is_full() || lane.awaits_checkpoint() {
             return false;
         }
+        if !lane.is_ready_for_rows() {
+            return false;
+        }
+        if lane.head.tasks.iter().any(|task| task.keeper.as_ref().is_some_and(SinkKeeper::has_offers))
+            && lane.may_resend()
+            && lane.head.resend(&lane.chain)
+        {
+            lane.checkpoints.iter().for_each(|checkpoints| checkpoints.participant.mark_changed());
+            return true;
+        }
         let Some(mut batch) = lane.head.input.take(&mut lane.chain) else { return false };
         // Drop rows that arrive after the last checkpoint, such as the output of ticks, because nothing can commit
         // them.
@@ -258,7 +318,7 @@ impl Head for SinkHead {
     }
 
     async fn idle(lane: &mut Lane<Self>, deadline_ns: Option<u64>) {
-        if lane.awaits_checkpoint() {
+        if lane.awaits_checkpoint() || !lane.is_ready_for_rows() {
             lane.block_on(std::future::pending(), deadline_ns.unwrap_or(u64::MAX)).await;
             return;
         }
@@ -298,6 +358,18 @@ impl Head for SinkHead {
 }
 
 impl Lane<SinkHead> {
+    /// Returns `false` while a sink with a key waits for the rows that its target lacks, which its input may replace.
+    fn is_ready_for_rows(&mut self) -> bool {
+        if self.head.tasks.iter().all(|task| task.keeper.is_none()) {
+            return true;
+        }
+
+        // A version that is not active yet must not read the list, because the running one still changes it.
+        let is_working = self.control.phase() == Phase::Active || self.head.input.inbox.queued_rows() > 0;
+        self.head.has_begun |= is_working;
+        !self.head.has_begun || self.head.open_keepers()
+    }
+
     /// Creates and prepares an instance of the sink.
     fn new_task(&self, index: usize) -> Result<SinkTask, Failure> {
         let (info, metrics) = (&self.head.parts.infos[index], &self.chain.nodes[0].user_metrics);
@@ -312,8 +384,10 @@ impl Lane<SinkHead> {
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
         let is_asked = WRITE_AFTER_CHECKPOINT.get(&info.config) == Some(true);
         let defers = is_asked && !transactional && self.checkpoints.is_some();
+        let keeper = info.task_keeper().map(|task| SinkKeeper::new(task, self.head.parts.schemas.clone()));
         let link = Arc::new(Link {
             defers,
+            retried: keeper.as_ref().map_or_default(SinkKeeper::retried),
             lane: self.transfer.mailbox.clone(),
             health: metrics.health(info),
             rejecter,
@@ -337,13 +411,14 @@ impl Lane<SinkHead> {
             committed_ns: 0,
             failed: false,
             health,
+            keeper,
         })
     }
 
     /// Acks the chunks that a task has committed, and emits their rejected rows.
     pub(super) async fn ack_committed(&mut self, index: usize) {
         let (task, now_ns) = (&mut self.head.tasks[index], self.chain.now_ns());
-        let Progress { chunks, rejected, busy_ns, failed, .. } = {
+        let Progress { chunks, mut rejected, busy_ns, failed, .. } = {
             let mut progress = task.link.progress();
             let (retrying, failed, staged) = (progress.retrying, progress.failed, progress.staged.take());
             let next = Progress { retrying, failed, staged, target: progress.target.take(), ..Progress::default() };
@@ -356,6 +431,10 @@ impl Lane<SinkHead> {
         }
         task.committed_ns = now_ns;
         task.health.clear();
+        if let Some(keeper) = &mut task.keeper {
+            keeper.settle(chunks, &rejected);
+            rejected.retain(|row| !row.is_retry);
+        }
         let (mut anchors, mut rows) = (Vec::new(), 0);
         {
             let metrics = &mut self.chain.nodes[0].metrics.tasks()[index];
@@ -378,7 +457,7 @@ impl Lane<SinkHead> {
 
     /// Emits rejected rows. The root of each row is unknown, so each is anchored to all roots of the commit. If that
     /// would take too much memory, only the last row is anchored.
-    async fn emit_rejected(&mut self, source: u16, rejected: Vec<Rejected>, anchors: &mut [Anchor]) {
+    async fn emit_rejected(&mut self, source: u16, rejected: Vec<RefusedRow>, anchors: &mut [Anchor]) {
         let count = rejected.len();
         let anchor_all = count.saturating_mul(anchors.len()) <= MAX_REJECT_ANCHORS;
         for (number, row) in (1..).zip(rejected) {
@@ -389,7 +468,7 @@ impl Lane<SinkHead> {
             let mut origin = Origin { head: NO_HEAD, root: first.root, sum: &mut sum, more, source };
             let Chain { nodes, acks, .. } = &mut self.chain;
             nodes[0].outputs.begin();
-            nodes[0].outputs.append_to(StreamHandle::DEFAULT, None, row, &mut origin);
+            nodes[0].outputs.append_to(StreamHandle::DEFAULT, None, row.texts.map(Value::from), &mut origin);
             nodes[0].route(now_ns, acks, false);
             first.edge ^= sum;
             self.send(FlushPolicy::Older(MAX_AGE_NS)).await;

@@ -284,6 +284,7 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
         fencing: Fencing::default(),
         sleeper: Sleeper::default(),
         rebuild: None,
+        keeper: None,
     };
     let component_id = info.component.clone();
     let stream = OutStream::new(schema(), false, edges, chained);

@@ -13,6 +13,7 @@ use squall_component::output::{
     Subscribed,
 };
 use squall_component::program::{CellParts, CodeKind, Program, ProgramExt as _, StartError};
+use squall_component::rejected::{HeldAcks, Keeper};
 use squall_component::sink::SinkFactory;
 use squall_component::source::SourceRegistry;
 use squall_component::spout_task::SpoutCell;
@@ -63,6 +64,7 @@ pub struct Assembler {
     user_metrics: Vec<UserMetrics>,
     configs: Vec<Arc<Config>>,
     sources: Arc<SourceRegistry>,
+    keeper: Option<Keeper>,
     directory: Arc<[(ComponentId, Box<[TaskId]>)]>,
 }
 
@@ -93,7 +95,16 @@ impl Assembler {
             topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect();
         program.participant().iter().for_each(|participant| participant.watch(&user_metrics));
 
+        let resumption = program.participant().map(|participant| participant.resumption(topology));
+        let keeper = program
+            .store()
+            .and_then(|it| Keeper::new(it.clone(), program.shared_topology().clone(), resumption, clock));
+        if let Some((participant, keeper)) = program.participant().zip(keeper.clone()) {
+            participant.add_keeper(keeper);
+        }
+
         Self {
+            keeper,
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
             sources: Arc::new(SourceRegistry::new(
@@ -114,6 +125,11 @@ impl Assembler {
     /// Returns the shared state of the slot's sources.
     pub fn sources(&self) -> &SourceRegistry {
         &self.sources
+    }
+
+    /// Returns the slot's keeper of rejected records, if the topology keeps them.
+    pub fn keeper(&self) -> Option<&Keeper> {
+        self.keeper.as_ref()
     }
 
     /// Creates the registry for this assembler's lanes.
@@ -153,7 +169,11 @@ impl Assembler {
         }
         let parents = lane.plan.nodes.iter().map(|node| node.parent).collect();
         let intakes = (0..lane.senders.len()).map(|input| self.intake(lane, input)).collect();
-        let acks = AckOut::new(routing.acks.clone());
+        if let Some(keeper) = &self.keeper {
+            keeper.add_lane(&(lane.mailbox.clone() as _));
+        }
+        let held = self.keeper.clone().filter(|keeper| !keeper.has_checkpoints()).map(HeldAcks::new);
+        let acks = AckOut::new(routing.acks.clone()).holding(held);
         let chain = Chain::new(nodes, parents, intakes, acks, returns, self.clock).following(subscriber, &routing);
         let ticks = self.ticks(lane);
         let prepared = starting.prepared.clone();
@@ -284,6 +304,7 @@ impl Assembler {
             fencing: self.control.fencing.since(lane.switch_version().get()),
             sleeper: self.sleeper(component),
             rebuild: self.control.participant.as_ref().and_then(|it| it.generation().rebuild_part(topology, component)),
+            keeper: self.keeper.clone(),
         }
     }
 

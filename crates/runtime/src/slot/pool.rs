@@ -9,6 +9,7 @@ use squall_component::output::{RoutingTable, SharedRoutes};
 use squall_component::panics;
 use squall_component::program::{Program, ProgramExt as _, StartError};
 use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::assemble::{Assembler, Starting};
 use super::deadlines;
@@ -27,6 +28,7 @@ pub struct LanePool {
     pub registry: Arc<Registry>,
     pub assembler: Assembler,
     threads: Threads,
+    _keeper: Option<AbortOnDropHandle<()>>,
 }
 
 impl LanePool {
@@ -57,7 +59,8 @@ impl LanePool {
         } else {
             Threads::spawn(options.cores, &registry, options.stuck_after, running)?
         };
-        Ok(Self { clock, control, shared_routes, registry, assembler, threads })
+        let keeper = assembler.keeper().map(|keeper| AbortOnDropHandle::new(tokio::spawn(keeper.clone().run())));
+        Ok(Self { clock, control, shared_routes, registry, assembler, threads, _keeper: keeper })
     }
 
     /// Builds and starts lanes, and waits until all are ready.

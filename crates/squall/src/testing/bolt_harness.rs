@@ -210,6 +210,7 @@ impl BoltHarness {
             fencing: Fencing::default(),
             sleeper: Sleeper::default(),
             rebuild: None,
+            keeper: None,
         }
     }
 

@@ -111,6 +111,7 @@ impl<S: Spout> SpoutHarness<S> {
             fencing: Fencing::default(),
             sleeper: Sleeper::default(),
             rebuild: None,
+            keeper: None,
         };
         let (capture, time) = (Arc::new(Capture::new(EPOCH)), StoppedTime::new(EPOCH));
         let mut driver = SpoutDriver::new(spout, info, time.clock, capture.clone());

@@ -202,7 +202,7 @@ impl PythonBolt {
     /// Rejects a row. Under [`OnError::Fail`] that discards the call's output, so all its rows must fail.
     fn reject(&self, rows: &Rows, row: usize, reason: &str, out: &mut Collector<'_>) -> Result {
         let names: Vec<_> = rows.columns(&self.plan).iter().map(|column| &column.name).collect();
-        out.reject_row(&names, rows.get(row), reason);
+        out.reject_input_row(&names, rows.get(row), reason);
         if self.on_error == OnError::Fail { Err(reason.into()) } else { Ok(()) }
     }
 }

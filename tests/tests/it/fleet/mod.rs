@@ -8,6 +8,7 @@ mod compile;
 mod killed;
 mod mistakes;
 mod nodes;
+mod rejected;
 mod released;
 mod revisions;
 mod secrets;

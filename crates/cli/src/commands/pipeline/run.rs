@@ -178,19 +178,25 @@ pub(super) fn run_once(
     ui.into_iter().for_each(|ui| ui.finish(outcome.as_ref().ok()));
     let outcome = outcome.map_err(PipelineError::Run)?;
     let summary = Summary::new(&outline, &outcome, args.state.is_some() && pipeline.has_checkpoints());
+    // A run with a state folder keeps its rejected records.
+    let lost_rejects = summary.lost_rejects().filter(|_| args.state.is_none());
     // A closed pipe is no failure if it is the only output, as with `| head`.
     if squall_connectors::stdio::pipe_closed() && summary.only_the_sink_failed() {
-        return summary.lost_rejects().map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()));
+        return lost_rejects.map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()));
     }
     match output {
         Output::Json => write_stderr(&format!("{}\n", summary.json())),
         Output::Table | Output::Wide => write_stderr(&summary.text(false)),
     }
+    let mut has_lost = summary.has_unaccepted_loss();
+    if let Some(folder) = &args.state {
+        has_lost |= crate::commands::rejected::after_run(folder, pipeline.name(), output == Output::Json)?;
+    }
     if let Some(ui) = ui.filter(|_| outcome.cause == Cause::Finished && args.run_for.is_none() && !args.watch) {
         ui.linger()?;
     }
-    match summary.lost_rejects() {
+    match lost_rejects {
         Some(error) if outcome.is_success() => Err(error.into()),
-        _ => Ok(ExitCode::from(u8::from(!outcome.is_success()))),
+        _ => Ok(ExitCode::from(u8::from(has_lost || !outcome.is_success()))),
     }
 }

@@ -61,7 +61,7 @@ impl<'a> Summary<'a> {
         let (ComponentOutline { name, role, .. }, _) = lost.first()?;
         let remedy = match role {
             _ if !self.outline.is_script => {
-                format!("add a sink with input = \"{name}.rejected\", or set on_error = \"skip\"")
+                format!("run with --state, add a sink with input = \"{name}.rejected\", or set on_error = \"skip\"")
             }
             Role::Bolt => format!("or skip such rows with SET 'squall.bolt.{name}.on_error' = 'skip'"),
             _ => "insert the rows of TABLE.rejected elsewhere, or give the table 'squall.on_error' = 'skip'".to_owned(),
@@ -72,6 +72,12 @@ impl<'a> Summary<'a> {
     /// Returns `true` if a source has skipped input that disappeared before it was read.
     pub fn has_lost_input(&self) -> bool {
         self.issues().iter().any(|(_, issue)| issue.code == squall_connectors::INPUT_LOST)
+    }
+
+    /// Returns `true` if a source has lost input, and the file has not chosen to skip it.
+    pub fn has_unaccepted_loss(&self) -> bool {
+        let is_unaccepted = |issue: &ComponentIssue| issue.severity == squall::Severity::Red;
+        self.issues().iter().any(|(_, issue)| issue.code == squall_connectors::INPUT_LOST && is_unaccepted(issue))
     }
 
     /// Returns `true` if a source was still retrying a failure, such as an unreachable server, when the run ended.

@@ -305,6 +305,7 @@ impl SourceConnector for KafkaSourceOptions {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let count = columns.len();
         let layout = Arc::new(self.layout(&self.client.topic, count, &settings, pushdown)?);
+        let settings = settings.redecoder(layout.decoder.redecoder());
         let mut fields = field_names(columns, &self.key);
         fields.extend(self.keyless.then(|| squall::CHANGE.to_owned()));
 

@@ -20,6 +20,7 @@ mod pipeline_input;
 pub(crate) mod pipelines;
 pub(crate) mod read;
 mod rebalance;
+pub(crate) mod rejected;
 pub(crate) mod result_feed;
 pub(crate) mod results;
 mod rollback;

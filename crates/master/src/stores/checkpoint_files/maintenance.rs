@@ -11,6 +11,7 @@ use squall_proto::internal::PutFile;
 use squall_proto::internal::file_operation::Kind;
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::rejected::INDEX_KEY;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas::{self, Replica};
@@ -146,7 +147,9 @@ async fn expire_killed(core: &Core) -> Answer<()> {
 /// Returns the topologies, running or killed, whose files the masters keep.
 fn with_checkpoints(core: &Core) -> BTreeSet<TopologyName> {
     let state = core.read();
-    let running = state.topologies().keys().filter(|name| state.topology_cell(name, HEAD_KEY).is_some());
+    let has_files =
+        |name: &&TopologyName| [HEAD_KEY, INDEX_KEY].iter().any(|key| state.topology_cell(name, key).is_some());
+    let running = state.topologies().keys().filter(has_files);
     running.chain(state.killed_checkpoints().iter().map(|it| &it.topology)).cloned().collect()
 }
 

@@ -9,6 +9,9 @@ use squall_control::registry::{Deletion, KilledCheckpoint};
 use squall_control::{HeadSummary, State};
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use squall_types::cluster::{TopologyName, UnixMillis};
+use squall_types::rejected::FileId;
+
+use crate::stores::rejected::index_of;
 
 /// The number of hexadecimal digits in a lineage.
 const LINEAGE_DIGITS: usize = 16;
@@ -36,7 +39,21 @@ pub(super) fn unused(state: &State, topology: &TopologyName, names: &[String]) -
         Some(None) => true,
         Some(Some(head)) => lineage_of(name).is_none_or(|lineage| lineage == head.lineage),
     };
-    names.iter().filter(|name| !is_live(name) && !is_of_killed(state, name)).cloned().collect()
+    let (rejected, others): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| FileId::parse(name).is_some());
+    let mut unused = unused_rejected(state, topology, rejected);
+    unused.extend(others.into_iter().filter(|name| !is_live(name) && !is_of_killed(state, name)));
+    unused
+}
+
+/// Selects the garbage among files of rejected records.
+fn unused_rejected(state: &State, topology: &TopologyName, names: Vec<String>) -> Vec<String> {
+    if names.is_empty() || state.topology(topology).is_none() {
+        return names;
+    }
+
+    // A later release may have written an index that this master cannot read.
+    let Ok((index, version)) = index_of(state, topology) else { return Vec::new() };
+    index.unused(version, &names).into_iter().cloned().collect()
 }
 
 /// Returns the checkpoints of killed topologies that must go now. `killed` is sorted by age, oldest first.

@@ -1,0 +1,146 @@
+//! A cluster keeps rejected records and resends them, and a loss stays red until it is accepted.
+
+use std::fs::File;
+use std::process::Command;
+
+use serde_json::Value;
+use squall_test_servers::{Broker, Postgres, wait_for};
+
+use super::site::Site;
+
+/// The cases share the servers and the cluster, because starting them takes longer than the cases.
+struct Shop {
+    site: Site,
+    postgres: Postgres,
+    redis: Broker,
+}
+
+impl Shop {
+    /// Returns the options of a source that follows the file `NAME.jsonl`, which this creates.
+    fn file(&self, name: &str, amount: &str) -> String {
+        let path = self.site.path(&format!("{name}.jsonl"));
+        File::options().create(true).append(true).open(&path).unwrap();
+        let fields = format!("fields = {{ id = 'int', amount = '{amount}' }}");
+        format!("{{ type = 'file', path = '{}', follow = true, shared = true, {fields} }}", path.display())
+    }
+
+    fn table(&self, table: &str, rest: &str) -> String {
+        format!("{{ type = 'postgres', url = '{}', table = '{table}', {rest} }}", self.postgres.url())
+    }
+
+    fn apply(&self, name: &str, text: &str) {
+        self.site.write(&format!("{name}.toml"), &format!("name = '{name}'\n{text}\n"));
+        self.site.run(&format!("apply {name}.toml")).expect(0, "");
+    }
+
+    fn pay(&self, name: &str, id: u32, amount: &str) {
+        self.site.append(&format!("{name}.jsonl"), &format!("{{\"id\":{id},\"amount\":{amount}}}\n"));
+    }
+
+    #[track_caller]
+    fn await_rows(&self, query: &str, expected: &str) {
+        wait_for(&format!("{expected:?} from {query}"), || {
+            let found = self.postgres.psql(query);
+            if found == expected { Ok(()) } else { Err(found + &self.site.run("status").text) }
+        });
+    }
+
+    #[track_caller]
+    fn await_kept(&self, name: &str, records: u64) -> Value {
+        self.site.until(&format!("rejected {name}"), |it| it["records"] == records)
+    }
+
+    #[track_caller]
+    fn await_issue(&self, code: &str, is_shown: bool) {
+        self.site.until("status", |it| it.to_string().contains(code) == is_shown);
+    }
+}
+
+#[test]
+fn rejected_records_are_kept_and_losses_are_red() {
+    let shop = Shop { site: Site::start(1), postgres: Postgres::start(), redis: Broker::redis() };
+
+    a_sink_with_a_key_retries_the_latest_row_of_each(&shop);
+    records_outlive_their_slot_and_are_resent_once(&shop);
+    lost_input_is_red_until_it_is_accepted(&shop);
+}
+
+fn a_sink_with_a_key_retries_the_latest_row_of_each(shop: &Shop) {
+    shop.postgres.psql("CREATE TABLE totals (id int PRIMARY KEY, total int)");
+    let sink = shop.table("totals", "input = 'sums', key = ['id']");
+    let sums = "bolt.sums.sql = 'SELECT id, sum(amount) AS total FROM pay GROUP BY id'";
+    shop.apply("totals", &format!("source.pay = {}\n{sums}\nsink.out = {sink}", shop.file("totals", "int")));
+
+    let rows = "SELECT string_agg(id || '=' || total, ' ' ORDER BY id) FROM totals";
+    shop.pay("totals", 1, "2000000000");
+    shop.await_rows(rows, "1=2000000000");
+    shop.pay("totals", 1, "1000000000");
+    shop.pay("totals", 2, "3000000000");
+    shop.await_kept("totals", 2);
+    shop.await_issue("SQ8047", true);
+
+    // The refused total of key 2 must never overwrite this later one.
+    shop.pay("totals", 2, "-2999999999");
+    shop.await_rows(rows, "1=2000000000 2=1");
+    shop.postgres.psql("ALTER TABLE totals ALTER total TYPE bigint");
+    shop.await_rows(rows, "1=3000000000 2=1");
+    shop.await_issue("SQ8047", false);
+
+    shop.site.run("rejected totals --resend").expect(1, "a later row of its key has replaced it");
+    shop.site.run("rejected totals --discard --component ot").expect(1, "only out, pay, sums");
+    shop.site.run("rejected totals --discard").expect(0, "discarded 1 record(s)");
+    assert_eq!(shop.postgres.psql(rows), "1=3000000000 2=1");
+    shop.site.run("kill totals --wait").expect(0, "");
+}
+
+fn records_outlive_their_slot_and_are_resent_once(shop: &Shop) {
+    shop.postgres.psql("CREATE TABLE copies (id int, amount float8 CONSTRAINT small CHECK (amount < 100))");
+    let apply = |amount: &str| {
+        let sink = shop.table("copies", "input = 'pay'");
+        let source = shop.file("copies", amount);
+        shop.apply("copies", &format!("source.pay = {source}\nsink.out = {sink}\ncheckpoints.enabled = true"));
+    };
+    apply("int");
+    for (id, amount) in [(1, "1"), (2, "2.5"), (3, "500"), (4, "\"many\"")] {
+        shop.pay("copies", id, amount);
+    }
+    shop.await_kept("copies", 3);
+    shop.await_issue("SQ8045", true);
+
+    let pid = shop.site.slot("copies")["pid"].to_string();
+    assert!(Command::new("kill").args(["-9", &pid]).status().unwrap().success());
+    shop.pay("copies", 5, "5");
+    let rows = "SELECT string_agg(id::text, ' ' ORDER BY id) FROM copies";
+    shop.await_rows(rows, "1 5");
+    assert_eq!(shop.site.run("rejected copies --print").stdout.lines().count(), 3);
+
+    shop.postgres.psql("ALTER TABLE copies DROP CONSTRAINT small");
+    shop.site.run("rejected copies --resend --component out").expect(0, "requested 1 record(s); 0 are kept now");
+    apply("float");
+    for _ in 0..2 {
+        shop.site.run("rejected copies --resend").expect(1, "1 are kept now");
+        shop.await_rows(rows, "1 2 3 5");
+    }
+    shop.site.run("kill copies --wait").expect(0, "");
+}
+
+fn lost_input_is_red_until_it_is_accepted(shop: &Shop) {
+    let redis = |line: &str| shop.redis.client("redis-cli", &[], line);
+    let server = shop.redis.address();
+    let source = format!("type = 'redis', server = '{server}', stream = 's', group = 'g', fields = {{ id = 'int' }}");
+    shop.postgres.psql("CREATE TABLE entries (id int PRIMARY KEY)");
+    let sink = shop.table("entries", "input = 'in', key = ['id']");
+
+    redis("XADD s * id 1\nXADD s * id bad\n");
+    shop.apply("trimmed", &format!("source.in = {{ {source} }}\nsink.out = {sink}\ncheckpoints.enabled = false"));
+    shop.await_kept("trimmed", 1);
+    redis("MULTI\nXADD s * id 2\nXADD s * id 3\nXADD s * id 4\nXTRIM s MAXLEN 1\nEXEC\n");
+    shop.await_rows("SELECT string_agg(id::text, ' ' ORDER BY id) FROM entries", "1 4");
+    shop.await_issue("SQ8049", true);
+
+    shop.site.run("restart trimmed --wait");
+    assert_eq!(shop.site.json("status")["health"], "red");
+    shop.site.run("accept-loss trimmed").expect(0, "accepted the loss of 2 record(s)");
+    shop.await_issue("SQ8049", false);
+    shop.await_kept("trimmed", 1);
+}
