@@ -198,8 +198,8 @@ pub struct Field {
     /// The unit of a timestamp that is written as a number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<TimeUnit>,
-    /// With `true`, a record in which the field is absent or null is rejected. With `false`, there is no warning if
-    /// the input lacks the field.
+    /// With `true`, a record in which the field is absent or null is rejected. With `false`, a CSV or Parquet
+    /// file may lack the column, and there is no warning if JSON lacks the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
     /// With `false`, a number that is written with a leading zero or plus sign, such as the postal code `01234`, is
@@ -276,7 +276,7 @@ impl Field {
         self
     }
 
-    /// Turns off the warnings that the input lacks the field.
+    /// Lets the input lack the field, which is then null.
     #[must_use]
     pub fn optional(mut self) -> Self {
         self.required = Some(false);

@@ -181,13 +181,12 @@ fn backtest_prints_the_episodes_of_recorded_data() {
 }
 
 #[test]
-fn backtest_warns_of_a_field_that_the_history_lacks() {
+fn backtest_fails_for_a_field_that_the_history_lacks() {
     let example = std::fs::read_to_string(repository("examples/temperature.toml")).unwrap();
     let history = "machine,tmp,at\nkiln,101,2026-01-31 08:00:00\n";
     let folder = Folder::with(&[("t.toml", &example), ("history.csv", history)]);
-    let (stdout, stderr) = folder.run("backtest t.toml --input readings=history.csv", 0);
-    assert!(stdout.starts_with("no episodes"), "{stdout}");
-    assert!(stderr.contains("history.csv has no column for the field `temp`"), "{stderr}");
+    let (_, stderr) = folder.run("backtest t.toml --input readings=history.csv", 1);
+    assert!(stderr.contains("history.csv: there is no column for the field `temp`"), "{stderr}");
 }
 
 #[test]
@@ -394,7 +393,7 @@ fn new_reads_awkward_names_and_refuses_an_empty_sample() {
 }
 
 #[test]
-fn new_reads_a_folder_and_a_run_names_the_file_that_lacks_a_field() {
+fn new_reads_a_folder_and_names_the_file_that_lacks_a_field() {
     let folder = Folder::with(&[]);
     std::fs::create_dir(folder.0.path().join("in")).unwrap();
     for (name, text) in [("a.csv", "n,old\n1,5\n"), ("b.csv", "n,new\n2,6\n"), ("_SUCCESS", "x"), ("notes.md", "x")] {
@@ -403,9 +402,9 @@ fn new_reads_a_folder_and_a_run_names_the_file_that_lacks_a_field() {
     let created = folder.run("new all --from in", 0).0;
     assert!(created.contains("check: `new` is in in/b.csv") && created.contains("2 of the 3 files"), "{created}");
     folder.print_rows("all.toml");
-    let (stdout, stderr) = folder.run("run all.toml --cores 1", 0);
+    let (stdout, _) = folder.run("run all.toml --cores 1", 0);
     assert_eq!(["n", "old", "new"].map(|name| column(&stdout, name)), [vec![1, 2], vec![5], vec![6]]);
-    assert!(stderr.contains("in/b.csv has no column for the field `old`"), "{stderr}");
+    assert!(created.contains("check: `old` is not in in/b.csv"), "{created}");
 }
 
 #[test]

@@ -174,6 +174,7 @@ impl Tail {
             match error.downcast::<ReadError>() {
                 Ok(error) => {
                     self.is_refused = matches!(error, ReadError::Content { .. });
+                    self.position.has_unread |= self.is_refused;
                     error.to_string()
                 }
                 Err(error) => format!("cannot read {}: {error}", self.path),

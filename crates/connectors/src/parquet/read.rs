@@ -116,7 +116,7 @@ impl ParquetReader {
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
         let places = types::places(columns);
         let names: Vec<_> = places.iter().map(|place| place.path.as_str()).collect();
-        let selected = decoder.select_columns_in(name, &names);
+        let selected = decoder.select_columns(&names).map_err(|reason| format!("{name}: {reason}"))?;
         let selected = selected.iter().map(|all| all.iter().map(|index| places[*index].clone()).collect()).collect();
         let folders = decoder.folder_values(name).map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());

@@ -149,3 +149,15 @@ fn options_apply_to_columns_that_already_have_their_type() {
     limited["max_record_size"] = json!("64B");
     assert_eq!(rejected(limited), ["f:221"]);
 }
+
+#[test]
+fn a_missing_column_is_an_error_unless_its_field_is_optional() {
+    let content = write(&[Some(1)], WriterProperties::default());
+    let read = |field| read_with(&content, 0, json!({ "fields": { "c": "int", "total": field } }));
+
+    let error = read(json!("int")).err().unwrap();
+    assert!(error.starts_with("f: there is no column for the field `total`"), "{error}");
+
+    let batch = read(json!({ "type": "int", "required": false })).unwrap();
+    assert_eq!(Vec::from_iter(batch.rows()), [[Value::Int(-1), Value::Null]]);
+}

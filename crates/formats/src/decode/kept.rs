@@ -64,6 +64,9 @@ impl Decoder {
             dialect.padded = header.is_padded;
             Header::new(dialect, "", &header.names, &self.plan.paths)
         });
+        if let Some(header) = &header {
+            self.plan.presence.check_columns(&header.names, &header.columns)?;
+        }
         self.record(strip_bom(&text), header.as_ref(), out)
     }
 }

@@ -224,7 +224,7 @@ fn presence(fields: &Fields, paths: &[Vec<String>], source: SourceOptions<'_>) -
     let is_key = |name: &str| source.key.is_some_and(|key| key.iter().any(|it| it == name));
     let named = fields.iter().zip(paths);
     Presence::new(named.map(|((name, field), paths)| {
-        (name, &paths[..], field.required.is_some() || field.folder.is_some() || is_key(name))
+        (name, field, &paths[..], field.required.is_some() || field.folder.is_some() || is_key(name))
     }))
 }
 

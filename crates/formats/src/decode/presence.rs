@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use squall_types::nearest;
 
+use crate::Field;
 use crate::error::quote;
 
 /// The number of records whose names are kept for suggestions.
@@ -32,6 +33,9 @@ pub(crate) struct Presence {
 struct Watched {
     name: String,
     paths: Vec<String>,
+    /// Whether a CSV or Parquet file must have a column for the field.
+    needs_column: bool,
+    /// Whether the field causes no warnings.
     is_exempt: bool,
     /// Whether the field was seen, is already reported or is exempt.
     settled: AtomicBool,
@@ -50,11 +54,12 @@ struct Affected {
 }
 
 impl Presence {
-    /// Takes the name and the paths of each field, and whether it is exempt from warnings.
-    pub fn new<'a>(fields: impl Iterator<Item = (&'a str, &'a [String], bool)>) -> Self {
-        let watch = |(name, paths, is_exempt): (&str, &[String], bool)| Watched {
+    /// Takes the name, the declaration and the paths of each field, and whether it is exempt from warnings.
+    pub fn new<'a>(fields: impl Iterator<Item = (&'a str, &'a Field, &'a [String], bool)>) -> Self {
+        let watch = |(name, field, paths, is_exempt): (&str, &Field, &[String], bool)| Watched {
             name: name.to_owned(),
             paths: paths.to_vec(),
+            needs_column: field.required != Some(false) && field.folder.is_none(),
             is_exempt,
             settled: AtomicBool::new(is_exempt),
             is_usual: AtomicBool::new(false),
@@ -99,14 +104,20 @@ impl Presence {
         complete
     }
 
-    /// Warns of each field that has no column in `input`. `columns` holds the indexes in `names` of each field.
-    pub fn observe_columns(&self, input: &str, names: &[String], columns: &[Vec<usize>]) {
-        for (field, _) in self.fields.iter().zip(columns).filter(|(field, own)| own.is_empty() && !field.is_exempt) {
-            self.warn(&field.affected, input, || {
-                let help = field.suggest(&names.iter().map(String::as_str).take(MAX_NAMES).collect::<Vec<_>>());
-                format!("{input} has no column for the field `{}`, so it is null; {help}", field.name)
-            });
-        }
+    /// Checks that a file has a column for each field that needs one. `columns` holds the indexes in `names` of each
+    /// field.
+    pub fn check_columns(&self, names: &[String], columns: &[Vec<usize>]) -> Result<(), String> {
+        let mut missing = self.fields.iter().zip(columns).filter(|(field, own)| field.needs_column && own.is_empty());
+        let Some((field, _)) = missing.next() else { return Ok(()) };
+
+        let others = String::from_iter(missing.map(|(other, _)| format!(" or `{}`", other.name)));
+        let known = Vec::from_iter(names.iter().map(String::as_str).take(MAX_NAMES));
+        Err(format!(
+            "there is no column for the field `{}`{others}; {}. To read a missing column as null, set `required = false` \
+             on its field",
+            field.name,
+            field.suggest(&known),
+        ))
     }
 
     /// Warns that the line above the header of `input` may be data.

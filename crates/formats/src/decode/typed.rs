@@ -37,23 +37,22 @@ impl Decoder {
         )
     }
 
-    /// Returns, for each field, the indexes in `names` of the columns from which it is read. A field that is missing
-    /// or unused has none.
-    pub fn select_columns(&self, names: &[&str]) -> Vec<Vec<usize>> {
-        self.select_columns_in("a file", names)
-    }
-
-    /// Like [`select_columns`](Self::select_columns). A warning about a missing field names `input`.
-    pub fn select_columns_in(&self, input: &str, names: &[&str]) -> Vec<Vec<usize>> {
+    /// Returns, for each field, the indexes in `names` of the columns from which it is read. A field that is unused, or
+    /// optional and missing, has none.
+    ///
+    /// # Errors
+    /// Returns the cause if a field that is not optional has no column.
+    pub fn select_columns(&self, names: &[&str]) -> Result<Vec<Vec<usize>>, String> {
         let plan = &self.plan;
         let Header { names, mut columns, .. } = Header::new(plan.message_header.dialect, "", names, &plan.paths);
-        plan.presence.observe_columns(input, &names, &columns);
+        plan.presence.check_columns(&names, &columns)?;
+
         for (field, columns) in columns.iter_mut().enumerate() {
             if !plan.early.contains(&field) && !plan.late.contains(&field) {
                 columns.clear();
             }
         }
-        columns
+        Ok(columns)
     }
 
     /// Returns the instant at which the clocks of `timezone` showed `local`, a time without a zone that was read as UTC.

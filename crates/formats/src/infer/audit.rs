@@ -194,7 +194,7 @@ impl Audit {
             }
             _ => return None,
         }
-        Some(Findings { columns })
+        Some(Findings::new(columns))
     }
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Observed {
     pub is_ignored: bool,
     /// Whether the column is beyond [`MAX_FIELDS`], and is examined because the user names it.
     pub is_extra: bool,
+    /// The name of a CSV file that lacks the column.
+    pub absent_from: Option<Arc<str>>,
     /// The JSON values, described as members of a nested field.
     pub structure: Structure,
     null_values: Arc<[String]>,

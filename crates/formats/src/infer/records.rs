@@ -1,6 +1,7 @@
 //! Collects the values in a chunk of records.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use squall_types::strip_bom_bytes;
 
@@ -16,9 +17,15 @@ use crate::{Chunk, Format};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
     pub columns: Columns,
+    /// The name and the header of the first CSV input.
+    first: Option<(Arc<str>, Arc<Header>)>,
 }
 
 impl Findings {
+    pub fn new(columns: Columns) -> Self {
+        Self { columns, first: None }
+    }
+
     /// Adds the values of a chunk to `columns`.
     pub fn of(chunk: &Chunk, format: Format, mut columns: Columns) -> Self {
         let whole = chunk.records.iter().skip(usize::from(chunk.oversized.is_some()));
@@ -37,12 +44,35 @@ impl Findings {
             (Format::Regex, _) => records.for_each(|line| log::observe(&line, &mut columns)),
             _ => {}
         }
-        Self { columns }
+        Self { columns, first: chunk.header.clone().map(|header| (chunk.name.clone(), header)) }
     }
 
     /// Returns `true` if the later findings may change an option.
     pub fn merge(&mut self, later: Self) -> bool {
-        self.columns.merge(later.columns)
+        let mut is_changed = self.columns.merge(later.columns);
+        let Some(other) = later.first else { return is_changed };
+
+        let first = self.first.get_or_insert_with(|| other.clone()).clone();
+        if first.1.names != other.1.names {
+            is_changed |= self.mark_absent(&first.0, &first.1);
+            is_changed |= self.mark_absent(&other.0, &other.1);
+        }
+        is_changed
+    }
+
+    /// Records the columns that the header of `input` lacks. Returns `true` if that is new for any.
+    fn mark_absent(&mut self, input: &Arc<str>, header: &Header) -> bool {
+        let paths = Vec::from_iter(self.columns.all.iter().map(|column| vec![column.path.clone()]));
+        let found = Header::new(header.dialect, "", &header.names, &paths).columns;
+
+        let mut is_changed = false;
+        for (column, cells) in self.columns.all.iter_mut().zip(found) {
+            if cells.is_empty() && column.absent_from.is_none() {
+                column.absent_from = Some(input.clone());
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 }
 

@@ -7,7 +7,7 @@ use squall::{Column, DataType};
 
 use super::disorder::Disorder;
 use super::hints::Hints;
-use super::notes::Note;
+use super::notes::{Kind, Note};
 use super::{column, name, table};
 use crate::decode::json::{format_path, push_key};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format};
@@ -56,6 +56,17 @@ impl Sample {
         let mut fields: Vec<(String, Field)> =
             self.options.fields.iter().map(|(name, field)| (name.to_owned(), field.clone())).collect();
         let source = |name: &str, field: &Field| field.path.first().cloned().unwrap_or_else(|| name.to_owned());
+
+        let other_paths = Vec::from_iter(other.options.fields.iter().map(|(name, field)| source(name, field)));
+        for (name, field) in &mut fields {
+            if field.required.is_none() && !other_paths.contains(&source(name, field)) {
+                field.required = Some(false);
+                let note = Note::new(Kind::Guess, format!("`{name}` is not in {other_name}, so it is null there"));
+                let heading = self.heading(name).to_owned();
+                self.add_notes(&heading, [note]);
+            }
+        }
+
         let mut added = Vec::new();
         for (name, field) in other.options.fields.iter() {
             let path = source(name, field);
@@ -67,7 +78,7 @@ impl Sample {
                     known.leading_zeros =
                         known.leading_zeros.filter(|_| matches!(known.kind, FieldType::Float | FieldType::Numeric));
                 }
-                None => added.push((path, field.clone())),
+                None => added.push((path, field.clone().optional())),
             }
         }
         self.options.fields = fields.into_iter().fold(Fields::new(), |all, (name, field)| all.with(name, field));
@@ -154,7 +165,8 @@ impl Sample {
             let mut path = path.to_owned();
             push_key(&mut path, &member.name);
 
-            self.offer(&path, FieldType::of(member.data_type).into());
+            // The record can have other members in another file.
+            self.offer(&path, Field::new(FieldType::of(member.data_type)).optional());
             self.offer_members(&path, member.data_type, depth - 1);
         }
     }
@@ -164,7 +176,8 @@ impl Sample {
         let mut fields = Fields::new();
         for (name, field) in self.options.fields.iter() {
             let given = hints.type_of(name, self.heading(name)).filter(|kind| *kind != field.kind);
-            fields = fields.with(name, given.map_or_else(|| field.clone(), |kind| Field::new(kind).paths(&field.path)));
+            let retyped = |kind| Field { required: field.required, ..Field::new(kind).paths(&field.path) };
+            fields = fields.with(name, given.map_or_else(|| field.clone(), retyped));
         }
 
         self.options.fields = fields;

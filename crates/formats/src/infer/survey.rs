@@ -9,7 +9,7 @@ use super::class::{Class, Context};
 use super::column::{Choice, Separator, nested_field};
 use super::head::Head;
 use super::hints::Hints;
-use super::notes::{self, Note};
+use super::notes::{self, Kind, Note};
 use super::observed::{Columns, MAX_FIELDS, Observed};
 use super::records::Findings;
 use super::sample::Sample;
@@ -59,7 +59,7 @@ impl Survey {
 
     /// Starts from the fields of a format that records types.
     pub fn of_schema(base: Sample, hints: &Hints) -> Self {
-        let findings = Findings { columns: Columns::new(hints) };
+        let findings = Findings::new(Columns::new(hints));
         Self { hints: hints.clone(), base, head: None, findings, folders: Columns::default(), bytes: 0 }
     }
 
@@ -232,7 +232,7 @@ impl Survey {
     fn framing(&self) -> DecodeOptions {
         let mut fields = Fields::new();
         for column in self.findings.columns.all.iter().filter(|_| self.base.options.format == Some(Format::Csv)) {
-            fields = fields.with(&column.path, FieldType::Text);
+            fields = fields.with(&column.path, Field::new(FieldType::Text).optional());
         }
         if fields.is_empty() {
             fields = fields.with("any", FieldType::Text);
@@ -381,7 +381,14 @@ impl Survey {
         let date_format = self.hints.date_format.as_deref();
         let choice = Choice { column, name, separator, date_format, notes: &mut notes };
 
-        let field = choice.field(self.hints.type_of(name, &column.path));
+        let mut field = choice.field(self.hints.type_of(name, &column.path));
+        if let Some(input) = &column.absent_from {
+            field = field.optional();
+            // `read` notes the columns that the first input lacks.
+            if **input != *self.name() {
+                notes.push(Note::new(Kind::Guess, format!("`{name}` is not in {input}, so it is null there")));
+            }
+        }
         (self.with_options(field), notes)
     }
 }

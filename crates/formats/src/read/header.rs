@@ -90,7 +90,7 @@ pub(super) fn find(
     found.map(|found| accept(plan, name, found)).transpose()
 }
 
-/// Checks the chosen header, and reports the lines and fields that it leaves out.
+/// Checks the chosen header, and reports the lines that it leaves out.
 fn accept(plan: &Plan, name: &str, found: Candidate) -> Result<Candidate, String> {
     let Candidate { header, header_line, rows_above, .. } = &found;
     if let Some(name) = &header.repeated {
@@ -108,7 +108,6 @@ fn accept(plan: &Plan, name: &str, found: Candidate) -> Result<Candidate, String
     if *rows_above > 0 {
         plan.presence.skipped_rows(name, *header_line);
     }
-    plan.presence.observe_columns(name, &header.names, &header.columns);
     Ok(found)
 }
 

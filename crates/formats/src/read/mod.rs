@@ -115,6 +115,9 @@ pub struct Reader {
     /// `None` until the layout is known.
     scanner: Option<Scanner>,
     header: Option<Arc<Header>>,
+    /// The reason why the header does not suit the fields. It is an error only once there is a record to read, so that
+    /// a new field does not conflict with the files that have been read.
+    missing_column: Option<String>,
     oversized: Option<Vec<u8>>,
     ended: bool,
     coverage: Option<Arc<Coverage>>,
@@ -175,6 +178,7 @@ impl Reader {
             recent: from.recent,
             scanner: None,
             header: None,
+            missing_column: None,
             oversized: None,
             ended: false,
         }
@@ -187,7 +191,8 @@ impl Reader {
     /// reader reads no further.
     ///
     /// # Errors
-    /// Fails if reading or decompressing fails, or if CSV input has no usable header. The reader is then unusable.
+    /// Fails if reading or decompressing fails, or if CSV input has no usable header or lacks a column. The reader is
+    /// then unusable.
     pub fn next(&mut self, follow: bool) -> Result<Step, ReadError> {
         let step = self.step(follow)?;
         self.chunks += u64::from(matches!(step, Step::Chunk(_)));
@@ -231,6 +236,9 @@ impl Reader {
                 self.detect()?;
             }
             if let Some(mut chunk) = self.cut() {
+                if let Some(reason) = self.missing_column.clone() {
+                    return Err(ReadError::Content { position: self.name.to_string(), reason });
+                }
                 self.track_order(&mut chunk);
                 return Ok(Step::Chunk(chunk));
             }
@@ -277,6 +285,9 @@ impl Reader {
         }
         let scanner = Scanner::new(layout.framing, (start - self.offset) as usize, line);
         self.scanner = Some(scanner.with_array(&self.plan.records, self.resume.in_array));
+        if let Some(header) = &layout.header {
+            self.missing_column = self.plan.presence.check_columns(&header.names, &header.columns).err();
+        }
         self.header = layout.header;
         Ok(())
     }

@@ -49,7 +49,8 @@ fn a_guess_that_may_change_the_rows_causes_a_warning() {
 #[test]
 fn a_row_whose_values_are_field_names_is_not_the_header() {
     for input in ["k,p,q\n1,x,y\n2,a,b\n3,x,y\n", "k,p,q\n1,a,b\n\n2,a,b\n3,x,y\n"] {
-        let batch = read(texts(&["a", "b", "k"]), input);
+        let optional = json!({ "type": "text", "required": false });
+        let batch = read(json!({ "format": "csv", "fields": { "a": optional, "b": optional, "k": "text" } }), input);
         assert_eq!(rows(&batch), [1, 2, 3].map(|k| format!("null,null,\"{k}\"")));
     }
 }

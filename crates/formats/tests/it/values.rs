@@ -217,16 +217,13 @@ fn a_message_is_one_record() {
 #[test]
 fn a_field_that_no_record_has_gets_one_warning() {
     let fields = json!({ "id": "int", "rare": "int", "temprature": "float" });
-    let inputs =
-        [("json", "{\"id\":null,\"temperature\":1}\n{\"rare\":1}"), ("csv", "id,rare,temperature\n1,2,3\n4,5,6")];
-    for (format, input) in inputs {
-        let decoder = decoder(json!({ "format": format, "fields": fields }));
-        assert_eq!(decoder.warnings(), [""; 0]);
-        read_in_pieces(&mut decoder.clone(), input.as_bytes(), 99).unwrap();
-        let warnings = decoder.warnings();
-        assert!(matches!(&warnings[..], [it] if it.contains("`temprature`") && it.contains("mean \"temperature\"")));
-        assert_eq!(decoder.warnings(), [""; 0]);
-    }
+    let decoder = decoder(json!({ "fields": fields }));
+    assert_eq!(decoder.warnings(), [""; 0]);
+
+    read_in_pieces(&mut decoder.clone(), b"{\"id\":null,\"temperature\":1}\n{\"rare\":1}", 99).unwrap();
+    let warnings = decoder.warnings();
+    assert!(matches!(&warnings[..], [it] if it.contains("`temprature`") && it.contains("mean \"temperature\"")));
+    assert_eq!(decoder.warnings(), [""; 0]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Warnings about inputs that lack a field.
+//! Errors and warnings about inputs that lack a field.
 
 use std::io::{self, Seek, Write};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use serde_json::json;
 use squall::RecordBatch;
 use squall_formats::{Decoder, Reader, Step};
 
-use crate::support::{decoder, drain};
+use crate::support::{decoder, drain, read_in_pieces, rows};
 
 const BOTH: &str = "{\"n\":1,\"v\":2}\n";
 const ONE: &str = "{\"n\":1}\n";
@@ -30,13 +30,23 @@ fn warnings(decoder: &Decoder, files: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn the_file_that_lacks_a_field_is_named_once() {
-    for (format, good, bad) in [("csv", "n,v\n1,2\n", "n,u\n1,2\n"), ("json", BOTH, ONE)] {
-        for files in [[("good", good), ("bad", bad), ("bad", bad)], [("bad", bad), ("good", good), ("empty", "")]] {
-            let found = warnings(&watching(format), &files);
-            assert!(matches!(&found[..], [it] if it.contains("bad ") && it.contains("`v`")), "{found:?}");
-        }
+fn the_json_file_that_lacks_a_field_is_named_once() {
+    for files in [[("good", BOTH), ("bad", ONE), ("bad", ONE)], [("bad", ONE), ("good", BOTH), ("empty", "")]] {
+        let found = warnings(&watching("json"), &files);
+        assert!(matches!(&found[..], [it] if it.contains("bad ") && it.contains("`v`")), "{found:?}");
     }
+}
+
+#[test]
+fn csv_must_have_a_column_for_each_field_that_is_not_optional() {
+    let read = |input: &str| read_in_pieces(&mut watching("csv"), input.as_bytes(), 3).map(|batch| rows(&batch));
+
+    let error = read("n,u\n1,2\n").unwrap_err().to_string();
+    assert!(error.starts_with("in: there is no column for the field `v`;"), "{error}");
+    assert!(error.contains("`required = false`"), "{error}");
+
+    assert_eq!(read("n,v\n1,2\n").unwrap(), ["1,2,null"]);
+    assert_eq!(read("n,u\n").unwrap(), [""; 0]);
 }
 
 #[test]
@@ -65,9 +75,12 @@ fn a_field_that_disappears_is_reported_in_any_order_of_decoding() {
 #[test]
 fn many_files_cause_few_warnings() {
     let names: Vec<String> = (0..100).map(|n| format!("f{n}")).collect();
-    let found = warnings(&watching("csv"), &names.iter().map(|name| (name.as_str(), "n\n1\n")).collect::<Vec<_>>());
+    let mut files = vec![("good", BOTH)];
+    files.extend(names.iter().map(|name| (name.as_str(), ONE)));
+
+    let found = warnings(&watching("json"), &files);
     assert_eq!(found.len(), 18);
-    assert!(found[17].starts_with("f63 ") && found[17].contains("64 inputs so far"), "{found:?}");
+    assert!(found[17].contains(" f63 ") && found[17].contains("64 inputs so far"), "{found:?}");
 }
 
 #[test]

@@ -278,6 +278,20 @@ impl Input {
         self.options.fields = fields;
     }
 
+    /// Lets the files that inference has not seen lack columns, as those that it has seen may.
+    pub fn allow_missing_columns(&mut self) {
+        let is_partial = self.sample.as_ref().is_some_and(|sample| !sample.is_complete);
+        if !is_partial || !matches!(self.options.format, Some(Format::Csv | Format::Parquet)) {
+            return;
+        }
+
+        let mut fields = Fields::new();
+        for (name, field) in self.options.fields.iter() {
+            fields = fields.with(name, field.clone().optional());
+        }
+        self.options.fields = fields;
+    }
+
     /// Declares the fields that the query does not read as optional text, so that they are neither decoded nor able to
     /// reject a record.
     pub fn skip_unused(&mut self, used: &BTreeSet<usize>) {

@@ -413,7 +413,11 @@ impl AdHocQuery {
         wants_changes: bool,
         has_view: bool,
     ) -> Result<(TopologyBuilder, Outline, Results), InvalidFile> {
-        self.sources.inputs.iter_mut().zip(&self.used).for_each(|(input, used)| input.skip_unused(used));
+        for (input, used) in self.sources.inputs.iter_mut().zip(&self.used) {
+            input.skip_unused(used);
+            input.allow_missing_columns();
+        }
+
         let form = match self.schema.is_updating() {
             true if wants_changes => Form::Changes,
             false if self.order.is_empty() => Form::Rows,

@@ -436,3 +436,20 @@ fn an_ambiguous_decimal_stops_the_source_before_its_record() {
     job.run().unwrap();
     assert_eq!(job.rows()[0]["price"].as_f64(), Some(1_000.0));
 }
+
+#[test]
+fn a_new_field_needs_a_column_only_in_files_with_unread_rows() {
+    let scratch = Scratch::new();
+    let run = |fields| scratch.files(json!({ "path": "*.csv", "fields": fields }), json!({ "path": "out" }));
+    scratch.write("a.csv", "n\n1\n");
+    run(json!({ "n": "int" })).finish();
+
+    scratch.write("b.csv", "n,v\n2,5\n");
+    run(json!({ "n": "int", "v": "int" })).finish();
+    assert_eq!(scratch.read("out"), "{\"n\":1}\n{\"n\":2,\"v\":5}\n");
+
+    scratch.append("a.csv", "3\n");
+    let outcome = run(json!({ "n": "int", "v": "int" })).wait();
+    let error = format!("{:?}", outcome.fatal());
+    assert!(error.contains("a.csv: there is no column for the field `v`"), "{error}");
+}

@@ -12,6 +12,7 @@ fn a_followed_file_that_stops_growing_is_read_as_it_is() {
     run_cases!(&();
         a_header_with_other_names,
         a_deleted_file_whose_header_has_other_names,
+        a_header_that_lacks_a_column,
         a_last_line_without_an_ending,
         a_stray_quote,
         a_wrapped_array_that_pauses,
@@ -73,6 +74,22 @@ fn a_deleted_file_whose_header_has_other_names((): &()) {
 
     fs::remove_file(job.path("in/b.csv")).unwrap();
     job.wait_until("the loss", |job| job.metric("source.lost") == Some(1));
+}
+
+fn a_header_that_lacks_a_column((): &()) {
+    let mut job = follow(json!({ "format": "csv", "fields": { "id": "int", "amount": "int" } }));
+    append(&job, "in/a.csv", "id,total\n1,5\n");
+    let cause = "in/a.csv: there is no column for the field `amount`";
+    job.wait_until("the report", |job| job.problem("source").is_some_and(|it| it.contains(cause)));
+
+    append(&job, "in/b.csv", "id,amount\n2,6\n");
+    wait_for_rows(&job, &[2]);
+    job.stop();
+
+    job.spec.source["fields"]["amount"] = json!({ "type": "int", "path": ["amount", "total"] });
+    job.start();
+    wait_for_rows(&job, &[2, 1]);
+    assert_eq!(job.rows()[1]["amount"], 5);
 }
 
 fn a_last_line_without_an_ending((): &()) {

@@ -89,14 +89,17 @@ fn the_source_reads_duckdbs_types_and_compressions() {
 }
 
 #[test]
-fn a_bad_value_rejects_its_row_and_a_missing_column_is_null() {
+fn a_bad_value_rejects_its_row_and_only_an_optional_column_may_be_missing() {
     let mut job = reading(json!({ "id": { "type": "int", "path": ["new", "old"] }, "tmep": "float" }));
     let rows = "(VALUES ('1', NULL, 0), (NULL, 2, 0), ('x', 3, 0)) AS t(new, old, temp)";
     duckdb(&job.path(""), &format!("COPY (FROM {rows}) TO 'a.parquet'"));
+    let error = job.run().unwrap_err();
+    assert!(error.contains("a.parquet: there is no column for the field `tmep`; did you mean \"temp\""), "{error}");
+
+    job.spec.source["fields"]["tmep"] = json!({ "type": "float", "required": false });
     job.run().unwrap();
     assert_eq!(job.rows(), [json!({ "id": 1, "tmep": null }), json!({ "id": 2, "tmep": null })]);
     assert_eq!(job.rejected().iter().map(|row| &row["position"]).collect::<Vec<_>>(), ["a.parquet:3"]);
-    assert!(job.log().contains("did you mean \"temp\""), "{}", job.log());
 
     std::fs::write(job.path("b.parquet"), id_lines(0..10)).unwrap();
     assert!(job.run().unwrap_err().contains("cannot read b.parquet as Parquet"));

@@ -139,6 +139,17 @@ fn a_value_beyond_the_sample_adds_its_note() {
 }
 
 #[test]
+fn a_column_that_only_some_files_have_is_null_in_the_others() {
+    // With the larger count, the second file is beyond the sample.
+    for count in [1, 1_500] {
+        let folder = folder("p1.csv", &format!("pad,n\n{}", format!("{},1\n", "x".repeat(1_000)).repeat(count)));
+        folder.write("p2.csv", "pad\nx\n");
+
+        check(&folder, "SELECT count(*) - count(n) FROM '@p*.csv'", "1", "p2.csv, so it is null there");
+    }
+}
+
+#[test]
 fn a_query_can_name_a_column_beyond_the_limit() {
     let line = |cell: &dyn Fn(usize) -> String| Vec::from_iter((1..=240).map(cell)).join(",");
     let csv = line(&|n| format!("Col {n}")) + "\n" + &(line(&|n| n.to_string()) + "\n").repeat(1_500);
