@@ -31,6 +31,7 @@ pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
 pub use infer::{Audit, Disorder, Hints, Sample, Survey, infer, infer_messages, infer_stream};
 pub use options::{DecimalEncoding, DecodeOptions, EncodeOptions, Format, SourceOptions};
+pub use read::input::{decompress, is_compressed};
 pub use read::{Chunk, Cursor, Reader, Step, read_all};
 pub use schema::{IMPORT_ROOT, IMPORTS_SUFFIX, RegistryError, SchemaEncoder, SchemaRegistryOptions, pack_imports};
 pub use size::Size;

@@ -12,7 +12,7 @@ use squall_formats::Cursor;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of leading bytes, and of last read bytes, that are hashed.
-const HEAD: usize = 1024;
+pub(super) const HEAD: usize = 1024;
 
 /// A device and an inode.
 pub(super) type Inode = (u64, u64);
@@ -40,6 +40,9 @@ pub(super) struct Position {
     /// Whether the source has found data in the file and has not reached its end since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unread: bool,
+    /// Whether a writer has appended to the file while it was followed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_grown: bool,
 }
 
 impl Position {
@@ -67,10 +70,7 @@ impl Position {
     pub fn verify(&mut self, file: &File, metadata: &Metadata) -> io::Result<bool> {
         let mut head = [0; HEAD];
         let length = file.read_at(&mut head, 0)?;
-        if self.inode != Some(inode(metadata))
-            || metadata.len() < self.size
-            || head[..length].get(..self.head.0).is_none_or(|head| xxh3_64(head) != self.head.1)
-        {
+        if self.inode != Some(inode(metadata)) || metadata.len() < self.size || !self.has_head(&head[..length]) {
             return Ok(false);
         }
         if let Some((end, hash)) = self.tail
@@ -83,6 +83,16 @@ impl Position {
             self.tail = Some((self.size, hash_before(file, self.size)?));
         }
         Ok(true)
+    }
+
+    /// Returns `true` if `head`, the start of some content, has the first bytes of the file.
+    pub fn has_head(&self, head: &[u8]) -> bool {
+        head.get(..self.head.0).is_some_and(|head| xxh3_64(head) == self.head.1)
+    }
+
+    /// Returns `true` if `last`, the [`HEAD`] bytes of some content before `size`, are the last bytes that were read.
+    pub fn has_tail(&self, last: &[u8]) -> bool {
+        self.tail.is_none_or(|tail| tail == (self.size, xxh3_64(last) as u32))
     }
 
     /// Returns `true` if the file at `path` can be read, and has the bytes before this position.

@@ -3,6 +3,7 @@
 //! The source has one reading thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
 //! Each path is a split, until there are so many that they share the splits of a `pool`.
 
+mod archive;
 mod done;
 pub(crate) mod facts;
 pub(crate) mod feed;

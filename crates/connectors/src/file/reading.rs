@@ -18,6 +18,8 @@ const QUIET_AFTER: Duration = Duration::from_secs(5);
 const QUIET_POLL: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
+    /// A position that an earlier run has saved.
+    Recall(Position),
     /// Splits that were assigned together.
     Assign(Vec<(SplitHandle, String, Position)>),
     Pause(SplitHandle, bool),
@@ -119,7 +121,7 @@ impl Reading {
     }
 
     /// Applies all pending commands, and waits at most `wait` for the first.
-    fn receive(&self, splits: &mut Vec<Split>, mut wait: Duration) -> Result<(), Stop> {
+    fn receive(&mut self, splits: &mut Vec<Split>, mut wait: Duration) -> Result<(), Stop> {
         loop {
             let command = if wait.is_zero() && self.commands.is_empty() {
                 return Ok(());
@@ -127,6 +129,7 @@ impl Reading {
                 self.commands.recv_timeout(std::mem::take(&mut wait))
             };
             match command {
+                Ok(Command::Recall(position)) => self.shared.originals.add(position),
                 Ok(Command::Assign(assigned)) => {
                     for (handle, path, sent) in assigned {
                         let backlog = self.watcher.as_ref().map_or_default(|it| it.watch(&path));
@@ -166,9 +169,9 @@ impl Reading {
         }
         let (before, rest) = splits.split_at_mut(index);
         let Some((split, after)) = rest.split_first_mut() else { return Ok(false) };
-        let is_claimed = |inode| before.iter().chain(after.iter()).any(|other| other.tail.claim() == Some(inode));
+        let others = || Vec::from_iter(before.iter().chain(after.iter()).map(|other| &other.tail));
         loop {
-            let outcome = split.tail.step(&mut self.shared, &is_claimed);
+            let outcome = split.tail.step(&mut self.shared, &others);
             match outcome {
                 Ok(Outcome::Abandoned) => self.send(Event::Restarted(split.handle))?,
                 Ok(Outcome::Moved) => {}
@@ -180,7 +183,7 @@ impl Reading {
 
     /// Sends a position without records, unless the task already has it.
     fn move_to(&self, split: &mut Split, position: Position) -> Result<(), Stop> {
-        let key = |it: Position| (it.inode, it.cursor, it.has_unread);
+        let key = |it: Position| (it.inode, it.cursor, it.has_unread, it.has_grown);
         if key(position) == key(split.sent) {
             return Ok(());
         }
@@ -188,7 +191,7 @@ impl Reading {
         self.send(Event::Batch(split.handle, position, RecordBatch::new(self.shared.decoder.width())))
     }
 
-    fn report(&self, split: &mut Split, outcome: Result<Outcome, String>) -> Result<bool, Stop> {
+    fn report(&mut self, split: &mut Split, outcome: Result<Outcome, String>) -> Result<bool, Stop> {
         let (handle, position, length) = (split.handle, split.tail.position, split.tail.length);
         let was_caught_up = std::mem::take(&mut split.caught_up);
         split.failure = None;
@@ -212,6 +215,9 @@ impl Reading {
             }
             Ok(Outcome::Finished) => {
                 split.finished = true;
+                if self.shared.follow {
+                    self.shared.originals.add(position);
+                }
                 self.move_to(split, position)?;
                 self.send(self.sender.progress(handle, length, length))?;
                 self.send(Event::Finished(handle)).map(|()| true)

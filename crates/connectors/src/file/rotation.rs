@@ -58,6 +58,11 @@ impl Backlog {
         self.lock().waiting.iter().any(|it| !known.contains(&Some(it.inode)))
     }
 
+    /// Returns the waiting files that are open.
+    pub fn files(&self) -> Vec<Arc<File>> {
+        self.lock().waiting.iter().filter_map(|it| it.file.clone()).collect()
+    }
+
     /// Returns the greatest length that a file was seen to have at the path since the last call.
     pub fn take_longest(&self, inode: Option<Inode>) -> u64 {
         let mut state = self.lock();

@@ -15,6 +15,7 @@ use squall::{
 use squall_component::source::{Precompute, precomputed_fields};
 use squall_formats::{Audit, DecodeOptions, Decoder, Format, Pushdown, SourceOptions};
 
+use super::archive::Originals;
 use super::feed::Feed;
 use super::identity::{Locator, Position};
 use super::lag::Lag;
@@ -238,6 +239,10 @@ impl FileSet for FileSource {
         self.running.as_ref().map(|(feed, ..)| &feed.lag)
     }
 
+    fn recall(&mut self, _: &str, position: &Position) {
+        self.command(Command::Recall(*position));
+    }
+
     fn start(&self, has_content: bool) -> Position {
         Position::unopened(has_content)
     }
@@ -279,6 +284,7 @@ impl Source for FileSource {
                 losses: FileLosses::new(self.on_loss, context),
                 locator: Locator::default(),
                 drained: VecDeque::new(),
+                originals: Originals::default(),
             },
             watcher: self.follow.then(Watcher::start).transpose()?,
             sender,

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use squall::{Clock, Logger, Timestamp};
-use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
+use squall::Logger;
+use squall_formats::{Chunk, Cursor, Decoder, ReadError, Reader, Step};
 
+use super::archive::{self, Candidates, Comparison, Originals};
 use super::identity::{Inode, Locator, Position, inode};
-use super::listing;
 use super::losses::{FileLosses, Loss};
 use super::rotation::{Backlog, Waiting};
-use super::wait::{Unfinished, Wait};
+use super::wait::{self, Extent, Wait};
 
 /// The time for which a renamed or deleted file is still watched, if no new file with data replaces it.
 const LINGER: Duration = Duration::from_secs(30);
@@ -35,6 +35,8 @@ pub(super) struct Shared {
     pub locator: Locator,
     /// The ends of rotated files. A pattern may match them again under their new names.
     pub drained: VecDeque<Position>,
+    /// A pattern may match their archives.
+    pub originals: Originals,
 }
 
 /// The result of one step.
@@ -81,28 +83,15 @@ pub(super) struct Tail {
     opened_length: u64,
     /// Whether the content of the file has been reported as an error.
     is_refused: bool,
+    /// The size of the current file when it was first read.
+    first_seen: Option<Extent>,
+    /// Whether the current wait has been logged.
+    is_wait_logged: bool,
+    comparison: Comparison,
 }
 
-/// Reads the next chunk of a file that may grow. An unfinished header or record is read as it is once `wait` is over.
-fn follow(reader: &mut Reader, wait: &mut Option<Wait>, metadata: &Metadata) -> Result<Step, ReadError> {
-    let step = reader.next(true)?;
-    if matches!(step, Step::Chunk(_)) || !reader.is_waiting() {
-        *wait = None;
-        return Ok(step);
-    }
-
-    let now = Instant::now();
-    let age = Clock::system().now().since(Timestamp::from_micros(listing::arrived(metadata)));
-    let file = Unfinished { length: metadata.len(), age, has_layout: reader.has_layout() };
-    if !wait.insert(Wait::after(*wait, file, now)).is_over(now) {
-        return Ok(step);
-    }
-
-    // After an error the wait stays over, so that the next attempt does not withdraw the report.
-    let step = reader.next(false)?;
-    *wait = None;
-    Ok(step)
-}
+/// Returns the other paths of a task.
+pub(super) type Others<'a> = dyn Fn() -> Vec<&'a Tail> + 'a;
 
 impl Tail {
     pub fn new(path: String, mut position: Position, backlog: Arc<Backlog>) -> Self {
@@ -125,6 +114,9 @@ impl Tail {
             wait: None,
             opened_length: 0,
             is_refused: false,
+            first_seen: None,
+            is_wait_logged: false,
+            comparison: Comparison::Pending,
         }
     }
 
@@ -141,7 +133,10 @@ impl Tail {
     /// for the rest of a record.
     pub fn is_settled(&self) -> bool {
         let has_looked = self.position.inode.is_some() || self.idle_at.is_some();
-        self.shrunk.is_none() && self.wait.is_none() && (has_looked || self.last_record.elapsed() >= LINGER)
+        // A wait without a limit must not hold up the next file. This one is read again when it grows.
+        let is_waiting =
+            self.wait.is_some_and(|wait| !wait.is_unlimited()) || matches!(self.comparison, Comparison::Unfinished(..));
+        self.shrunk.is_none() && !is_waiting && (has_looked || self.last_record.elapsed() >= LINGER)
     }
 
     /// Closes the file. The next step opens it again at `position`.
@@ -161,12 +156,13 @@ impl Tail {
         fs::metadata(&self.path).ok().map(|it| (inode(&it), it.len(), it.modified().ok()))
     }
 
-    /// Reads at most one chunk. `is_claimed` tells whether another path is responsible for a file.
-    pub fn step(&mut self, shared: &mut Shared, is_claimed: &dyn Fn(Inode) -> bool) -> Result<Outcome, String> {
+    /// Reads at most one chunk.
+    pub fn step(&mut self, shared: &mut Shared, others: &Others<'_>) -> Result<Outcome, String> {
         self.idle_at = None;
+        let is_claimed = |inode| others().iter().any(|other| other.claim() == Some(inode));
         let outcome = match self.open {
-            Some(_) => self.read(shared),
-            None if self.released => self.open_next(shared, is_claimed),
+            Some(_) => self.skip_overlap(shared, others).transpose().unwrap_or_else(|| self.read(shared)),
+            None if self.released => self.open_next(shared, &is_claimed),
             None => self.reopen(shared),
         };
         outcome.map_err(|error| {
@@ -199,8 +195,67 @@ impl Tail {
         Ok(Outcome::Moved)
     }
 
+    /// Forgets what is known about the current file, before another takes its place.
+    fn forget_file(&mut self) {
+        self.wait = None;
+        self.first_seen = None;
+        self.comparison = Comparison::Pending;
+    }
+
+    fn is_uncompared(&self) -> bool {
+        self.position.cursor == Cursor::default() && !matches!(self.comparison, Comparison::Done)
+    }
+
+    /// Moves past the start of a new archive if the source reads those records in its original. Returns `None` if the
+    /// file can be read as it is.
+    fn skip_overlap(&mut self, shared: &Shared, others: &Others<'_>) -> io::Result<Option<Outcome>> {
+        let Some((file, _)) = self.open.as_ref().filter(|_| self.is_uncompared()) else { return Ok(None) };
+        let file = file.clone();
+
+        let length = file.metadata()?.len();
+        if !archive::is_archive(&file)? {
+            self.comparison = Comparison::Pending;
+            return Ok(None);
+        }
+        if matches!(self.comparison, Comparison::Unfinished(known, _) if known != length) {
+            self.comparison = Comparison::Unfinished(length, Instant::now());
+            return Ok(Some(Outcome::Idle));
+        }
+
+        let candidates = |head: &[u8]| {
+            let mut candidates = Candidates { positions: shared.originals.iter().collect(), files: Vec::new() };
+            // A bounded read divides its files among tasks, so it can rely only on saved positions.
+            if shared.follow {
+                others().iter().for_each(|other| other.offer(head, &shared.locator, &mut candidates));
+            }
+            candidates
+        };
+        let mut position = self.position;
+        match archive::overlap(file.clone(), &self.path, &shared.decoder, candidates) {
+            Ok(Some(overlap)) => (position.cursor, position.unterminated) = (overlap.end, overlap.unterminated),
+            Err(error) if shared.follow => {
+                self.comparison = self.comparison.after_failure(length, Instant::now()).ok_or(error)?;
+                return Ok(Some(Outcome::Idle));
+            }
+            // The reader reports the damage, after the records before it.
+            Ok(None) | Err(_) => {}
+        }
+        self.comparison = Comparison::Done;
+        self.begin(file, position, shared).map(Some)
+    }
+
+    /// Adds the files of this path that may be the original of an archive whose content starts with `head`.
+    fn offer(&self, head: &[u8], locator: &Locator, candidates: &mut Candidates) {
+        candidates.files.extend(self.backlog.files());
+        let Some(inode) = self.claim().filter(|_| self.position.has_head(head)) else { return };
+
+        let locate = || File::open(locator.locate(Path::new(&self.path), inode)?).ok().map(Arc::new);
+        candidates.files.extend(self.open.as_ref().map(|(file, _)| file.clone()).or_else(locate));
+        candidates.positions.push(self.position);
+    }
+
     /// Opens the file of the saved position, which may have been renamed, or replaced by a copy.
-    fn reopen(&mut self, shared: &Shared) -> io::Result<Outcome> {
+    fn reopen(&mut self, shared: &mut Shared) -> io::Result<Outcome> {
         if let Some(found) = self.position.inode.and_then(|inode| shared.locator.locate(Path::new(&self.path), inode)) {
             let file = File::open(&found)?;
             if self.position.verify(&file, &file.metadata()?)? {
@@ -229,7 +284,7 @@ impl Tail {
     }
 
     /// Gives up the file of the position. If it had unread data, `on_loss` decides whether that is an error.
-    fn abandon(&mut self, shared: &Shared) -> io::Result<Outcome> {
+    fn abandon(&mut self, shared: &mut Shared) -> io::Result<Outcome> {
         let cause = format!("{} was truncated, replaced or deleted", self.path);
         let is_replaced = Path::new(&self.path).exists();
         // The report has asked for a corrected file.
@@ -240,14 +295,15 @@ impl Tail {
         } else if is_replaced {
             shared.logger.warn(&format!("{cause}; reading it from the start"));
         }
+        shared.originals.add(self.position);
         (self.position, self.released, self.abandoned, self.shrunk) = (Position::default(), true, true, None);
-        self.wait = None;
+        self.forget_file();
         self.is_refused = false;
         Ok(Outcome::Abandoned)
     }
 
     /// Opens the oldest unread file that was seen at the path.
-    fn open_next(&mut self, shared: &Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
+    fn open_next(&mut self, shared: &mut Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
         while let Some(Waiting { inode, file }) = self.backlog.first() {
             if !is_claimed(inode) {
                 if let Some(file) = file {
@@ -266,7 +322,7 @@ impl Tail {
     }
 
     /// Opens the file that is now at the path.
-    fn open_path(&mut self, shared: &Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
+    fn open_path(&mut self, shared: &mut Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
         let file = match fs::metadata(&self.path) {
             Ok(metadata) if metadata.is_file() => File::open(&self.path),
             Ok(_) => Err(io::Error::other("it is not a regular file")),
@@ -301,7 +357,7 @@ impl Tail {
         {
             position = end;
         }
-        self.wait = None;
+        self.forget_file();
         self.begin(file, position, shared)
     }
 
@@ -323,11 +379,21 @@ impl Tail {
         let step = if is_at_end {
             Ok(Step::End)
         } else if growing {
-            follow(reader, &mut self.wait, &metadata)
+            let extent = Extent::of(&metadata);
+            // A file that was read to its end may have grown while the source was stopped.
+            let was_read = !self.position.has_unread && self.position.size > 0;
+            let length = if was_read { self.position.size } else { extent.length };
+            self.position.has_grown |=
+                extent.has_grown_since(*self.first_seen.get_or_insert(Extent { length, ..extent }));
+            wait::follow(reader, &mut self.wait, extent, self.position.has_grown)
         } else {
             self.wait = None;
             reader.next(false)
         };
+        // An empty file may have become an archive since the start of this step.
+        if self.is_uncompared() && archive::is_archive(&file)? {
+            return self.begin(file, self.position, shared);
+        }
         let step = step.map_err(io::Error::other)?;
         self.is_refused = false;
 
@@ -353,6 +419,15 @@ impl Tail {
             self.position.has_unread = true;
             return self.begin(file, self.position, shared);
         }
+
+        let is_long = self.wait.is_some_and(|wait| wait.is_long(Instant::now()));
+        if is_long && !self.is_wait_logged {
+            let path = &self.path;
+            shared
+                .logger
+                .warn(&format!("{path} stops inside a record, which is read once it ends or the file is rotated"));
+        }
+        self.is_wait_logged = is_long;
 
         self.position.has_unread = self.wait.is_some();
         self.rest(stamp, &metadata, shared)
@@ -383,6 +458,7 @@ impl Tail {
             return Ok(Outcome::Finished);
         }
         self.released = true;
+        shared.originals.add(self.position);
         // The inode of a deleted file is reused.
         shared.drained.extend((metadata.nlink() > 0).then_some(self.position));
         if shared.drained.len() > MAX_DRAINED {
@@ -413,7 +489,7 @@ impl Tail {
     }
 
     /// Handles an open file that no longer holds the bytes that were read.
-    fn restart(&mut self, file: Arc<File>, metadata: &Metadata, shared: &Shared) -> io::Result<Outcome> {
+    fn restart(&mut self, file: Arc<File>, metadata: &Metadata, shared: &mut Shared) -> io::Result<Outcome> {
         if self.is_being_overwritten(&file, metadata, shared)? {
             return Ok(Outcome::Idle);
         }
@@ -425,7 +501,8 @@ impl Tail {
         } else {
             shared.logger.warn(&format!("{} was truncated; reading it from the start", self.path));
         }
-        self.wait = None;
+        shared.originals.add(self.position);
+        self.forget_file();
         self.begin(file, Position::start(metadata), shared).map(|_| Outcome::Abandoned)
     }
 }

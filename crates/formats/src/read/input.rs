@@ -141,6 +141,24 @@ impl Input {
     }
 }
 
+/// Returns `true` if the first four bytes of an input are those of gzip or zstd.
+pub fn is_compressed(head: &[u8]) -> bool {
+    [GZIP, ZSTD, PZSTD].iter().any(|mark| head.starts_with(mark))
+}
+
+/// Returns the content of a stream that may be compressed.
+pub fn decompress(stream: impl Read + Send + 'static) -> impl Read {
+    struct Content(Input);
+
+    impl Read for Content {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(buffer, false)
+        }
+    }
+
+    Content(Input::new(Box::new(stream), None, None, Format::Bytes))
+}
+
 /// Returns the first bytes, with the block size of a bzip2 file replaced by 9.
 fn signature(head: &[u8]) -> Vec<u8> {
     let mut signature = head.to_vec();

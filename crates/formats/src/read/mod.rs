@@ -12,8 +12,10 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use jiter::Jiter;
 use serde::{Deserialize, Serialize};
 use squall::{Timestamp, Value};
+use squall_types::strip_bom_bytes;
 
 use self::buffer::Buffer;
 use self::input::Input;
@@ -223,6 +225,28 @@ impl Reader {
             (None, Some(scanner)) => self.buffer.len > 0 || scanner.is_in_document(),
             (None, None) => buffered > self.resume.offset,
         }
+    }
+
+    /// Returns `true` if the input that the reader [holds back](Self::is_waiting) stops inside a line or a JSON value.
+    /// A last line that is a whole JSON object does not count, because more input cannot change it.
+    pub fn is_inside_record(&self) -> bool {
+        let held = strip_bom_bytes(self.buffer.bytes());
+        if self.scanner.as_ref().is_some_and(Scanner::spans_lines) {
+            return true;
+        }
+        if matches!(held.last(), Some(b'\n' | b'\r')) {
+            return false;
+        }
+
+        let mut parser = Jiter::new(held).with_allow_inf_nan();
+        let may_be_object = self.plan.format.is_json() && held.trim_ascii_end().ends_with(b"}");
+        !(may_be_object && parser.next_skip().is_ok() && parser.finish().is_ok())
+    }
+
+    /// Stops waiting for the closing quote of a CSV cell that spans lines, so that the lines after its first can be read.
+    /// Returns `false` if there is no such cell.
+    pub fn give_up_quote(&mut self) -> bool {
+        self.scanner.as_mut().is_some_and(Scanner::give_up_quote)
     }
 
     /// Returns `true` once the reader has detected the JSON layout or the CSV header.

@@ -144,6 +144,21 @@ impl Scanner {
         self.in_array || self.wrapper.as_ref().is_some_and(|wrapper| wrapper.is_open)
     }
 
+    /// Returns `true` if a record can continue after a line break without being inside quotes.
+    pub fn spans_lines(&self) -> bool {
+        self.framing == Framing::Json
+    }
+
+    /// Treats a CSV quote that has stayed open over a line break as stray. Returns `false` if there is none.
+    pub fn give_up_quote(&mut self) -> bool {
+        let Framing::Csv(dialect, _) = self.framing else { return false };
+        let is_open = self.quoted && self.line > self.start_line && self.discarded_line != self.start_line;
+        if is_open {
+            self.rewind(dialect);
+        }
+        is_open
+    }
+
     /// Adjusts the indexes after `count` bytes were removed from the front of the buffer.
     pub fn shift(&mut self, count: usize) {
         if count > self.start {

@@ -1,8 +1,10 @@
 //! Quotes and escapes in CSV and TSV.
 
 use serde_json::{Value as Json, json};
+use squall::RecordBatch;
+use squall_formats::{Reader, Step};
 
-use crate::support::{options, positions, read};
+use crate::support::{decoder, options, positions, read, rows};
 
 /// Reads the columns `n` and `t`. Returns the text of each row and the positions of rejected records.
 fn texts(mut options: Json, input: &str) -> (Vec<String>, String) {
@@ -22,6 +24,22 @@ fn check(options: Json, input: &str, expected: &[&str], rejected: &str) {
     let (found, positions) = texts(options, input);
     assert_eq!(found, expected, "{input}");
     assert_eq!(positions, rejected, "{input}");
+}
+
+#[test]
+fn giving_up_a_stray_quote_releases_only_whole_lines() {
+    let mut decoder = decoder(json!({ "format": "csv", "fields": { "n": "int", "t": "text" } }));
+    let mut reader = Reader::new(&b"n,t\n1,\"a\n2,b\n3,c"[..], "in", &decoder);
+    assert!(matches!(reader.next(true).unwrap(), Step::End));
+    assert!(reader.is_inside_record() && reader.give_up_quote());
+
+    let mut batch = RecordBatch::new(2);
+    while let Step::Chunk(chunk) = reader.next(true).unwrap() {
+        decoder.chunk(&chunk, &mut batch);
+    }
+    assert_eq!(rows(&batch), [r#"2,"b""#]);
+    assert_eq!(batch.rejected().len(), 1);
+    assert!(reader.is_inside_record() && !reader.give_up_quote());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the file, stdin and generator connectors in real local runs.
 
+mod archives;
 mod generator;
 mod loss;
 mod many;

@@ -14,6 +14,7 @@ fn a_followed_file_that_stops_growing_is_read_as_it_is() {
         a_deleted_file_whose_header_has_other_names,
         a_header_that_lacks_a_column,
         a_last_line_without_an_ending,
+        a_writer_that_pauses_inside_a_line,
         a_stray_quote,
         a_wrapped_array_that_pauses,
         a_few_bytes_that_may_start_another_kind_of_file,
@@ -106,6 +107,28 @@ fn a_last_line_without_an_ending((): &()) {
     wait_for_rows(&job, &[1, 2, 3]);
     job.stop();
     assert_eq!(job.rejected(), [Value::Null; 0]);
+}
+
+fn a_writer_that_pauses_inside_a_line((): &()) {
+    let mut job = follow(json!({ "format": "csv" }));
+    append(&job, "in/a", "id\n1\n");
+    wait_for_rows(&job, &[1]);
+    append(&job, "in/a", "2\n12");
+    wait_for_rows(&job, &[1, 2]);
+    job.stop();
+
+    // The last line of a file that is delivered whole is read after a wait, which begins later than that for `a`.
+    job.start();
+    append(&job, "whole", "id\n3");
+    fs::rename(job.path("whole"), job.path("in/b")).unwrap();
+    wait_for_rows(&job, &[1, 2, 3]);
+
+    append(&job, "in/a", "50\n7");
+    wait_for_rows(&job, &[1, 2, 3, 1_250]);
+
+    fs::rename(job.path("in/a"), job.path("rotated")).unwrap();
+    append(&job, "in/a", "id\n8\n");
+    wait_for_rows(&job, &[1, 2, 3, 1_250, 7, 8]);
 }
 
 fn a_stray_quote((): &()) {
