@@ -57,10 +57,10 @@ fn a_name_works_as_the_input_writes_it() {
 fn numbers_and_dates_keep_their_values() {
     for (values, select, expected, note) in [
         ("+2.5 -7 +11", "max(v)", "11", ""),
-        ("+4930 +331", "max(v)", "+4930", "`v` is text"),
+        ("+4930 +331", "max(v::text)", "+4930", "`v` is text"),
         ("0.1 0.2", "sum(v)", "0.3", ""),
         ("\"2,000.25\" 30", "sum(v)", "2030.25", ""),
-        ("\"2,000\" 30", "min(v)", "\"2,000\"", "ambiguous numbers"),
+        ("\"2,000\" 30", "min(v::text)", "\"2,000\"", "ambiguous numbers"),
         ("1.2 1.20", "count(DISTINCT v)", "1", "drops the last zero"),
         ("2025-06-07", "v", "2025-06-07", ""),
         ("11/30/2024 02/01/2025", "max(v)", "2025-02-01", ""),
@@ -82,7 +82,11 @@ fn the_last_record_counts_like_the_first() {
     let folder = folder(&[("a.csv", &csv), ("a.jsonl", &json), ("a.log", &log)]);
     fs::write(folder.path("latin.csv"), [b"t,n\n", long("~,1\n").as_bytes(), b"\xe9,2\n"].concat()).unwrap();
 
-    check(&folder, "SELECT max(empty), min(code), sum(gap), sum(part), min(zip) FROM 'a.csv'", "70,3E2,1101,1101.5,01");
+    check(
+        &folder,
+        "SELECT max(empty), min(code::text), sum(gap), sum(part), min(zip::text) FROM 'a.csv'",
+        "70,3E2,1101,1101.5,01",
+    );
     check(&folder, "SELECT sum(empty) FROM 'a.csv'", "78");
     refuse(&folder, "SELECT sum(code) FROM 'a.csv'", "`code` is text because of");
     check(&folder, "SELECT * FROM 'a.jsonl' WHERE n > 9", "[],10,full");
@@ -104,9 +108,15 @@ fn a_pipe_gets_the_notes_of_records_after_its_sample() {
     let json = long("{\"pad\":\"~\",\"t\":\"23:59\",\"n\":1}\n").repeat(2) + "{\"t\":\"9:05\",\"N\":60}\n";
     let folder = folder(&[("a.jsonl", &json)]);
 
-    let mut command = sql(&folder, "-o csv --emit final", "SELECT max(t), sum(n) FROM stdin");
-    let (_, notes) = output(command.stdin(File::open(folder.path("a.jsonl")).unwrap()), 0);
+    let piped = |query, code| {
+        output(sql(&folder, "-o csv --emit final", query).stdin(File::open(folder.path("a.jsonl")).unwrap()), code).1
+    };
+
+    let notes = piped("SELECT count(t), sum(n) FROM stdin", 0);
     assert!(notes.contains("`t` is text, but has times") && notes.contains("are separate fields"), "{notes}");
+
+    let error = piped("SELECT max(t) FROM stdin", 1);
+    assert!(error.contains("CAST(t AS interval)") && error.contains("may be wrong"), "{error}");
 }
 
 #[test]

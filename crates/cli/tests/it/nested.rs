@@ -86,8 +86,8 @@ fn inferred_json_stays_as_it_is_written() {
     let folder = folder(&[("a.jsonl", ORDERS), ("late.jsonl", &late), ("b.jsonl", r#"{"u":{"id":1},"u_id":2}"#)]);
 
     check(&folder, "SELECT items->0->>'at', items->1 ? 'at' FROM 'a.jsonl' WHERE id = 1", "2026-01-02 03:04:05,false");
-    assert!(check(&folder, "SELECT items[0]->>'sku' FROM 'a.jsonl' WHERE id = 1", "a").contains("count from 0"));
-    assert!(check(&folder, "SELECT items[1]->>'sku' FROM 'a.jsonl' WHERE id = 1", "b").contains("count from 0"));
+    refuse(&folder, "SELECT items[0]->>'sku' FROM 'a.jsonl' WHERE id = 1", "count from 1");
+    check(&folder, "SELECT items[1]->>'sku' FROM 'a.jsonl' WHERE id = 1", "a");
     check(&folder, "SELECT tags[1], stock.n FROM 'a.jsonl' WHERE id = 1", "x,1");
     assert!(check(&folder, "SELECT id FROM 'a.jsonl' ORDER BY items", "3 2 1").contains("sort as JSON"));
     check(&folder, "SELECT u.id, u->>'id', u_id FROM 'b.jsonl'", "1,1,2");

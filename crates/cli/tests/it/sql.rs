@@ -192,8 +192,6 @@ fn the_shell_completes_remembers_and_stops_queries() {
     enter("\x1b[A\x1b[A\r", &["4000", "squall> "]);
     enter("SELECT count(*) * 0 -- none\r+ 700 * 11 AS y FROM 'trips.csv';\r", &["7700", "squall> "]);
     enter("\x1b[A\r", &["7700", "squall> "]);
-    folder.write("points.jsonl", "{\"n\":1,\"xy\":[12,108]}\n");
-    enter("SELECT sum(xy[1]) FROM 'points.jsonl';\r", &["can count from 1 or from 0", "squall> "]);
     enter("SELECT count(*) AS n FROM ticks;\r", &["1 row(s) so far", "1 row(s) so far"]);
     enter("\x03", &["squall> "]);
     // At a prompt, Ctrl-C drops the earlier lines of the statement too.

@@ -15,6 +15,7 @@ use super::class::{Class, Context, MAX_DECIMAL_PLACES};
 use super::column::VERSION_WORDS;
 use super::json::FLATTENED_DEPTH;
 use super::observed::{Columns, Observed};
+use super::order::TextOrder;
 use super::records::Findings;
 use super::sample::Sample;
 use super::survey::Survey;
@@ -42,6 +43,8 @@ pub struct Audit {
 struct State {
     survey: Survey,
     matters: Relevance,
+    /// The heading and the keys of each value that a reader orders.
+    ordered: Vec<(String, Vec<String>)>,
     is_concluded: bool,
 }
 
@@ -67,9 +70,14 @@ impl Audit {
         Ok(Arc::new(Self {
             sample: survey.declare()?,
             columns: survey.findings.columns.clone(),
-            state: Mutex::new(State { survey, matters: Box::new(matters), is_concluded: false }),
+            state: Mutex::new(State { survey, matters: Box::new(matters), ordered: Vec::new(), is_concluded: false }),
             is_contradicted: AtomicBool::new(false),
         }))
+    }
+
+    /// Makes it a contradiction if the [order](Sample::text_order) of this value turns out to be wrong.
+    pub fn check_order(&self, heading: &str, keys: &[String]) {
+        self.state.lock().ordered.push((heading.to_owned(), keys.to_vec()));
     }
 
     /// Creates a decoder that reports its chunks to this audit.
@@ -102,8 +110,12 @@ impl Audit {
         self.judge(&state);
     }
 
-    fn judge(&self, State { survey, matters, .. }: &State) {
-        if !survey.declare().is_ok_and(|latest| relevant(&latest, matters) == relevant(&self.sample, matters)) {
+    fn judge(&self, State { survey, matters, ordered, .. }: &State) {
+        let agrees = |latest: Sample| {
+            let mut orders = ordered.iter().filter_map(|(heading, keys)| latest.text_order(heading, keys));
+            relevant(&latest, matters) == relevant(&self.sample, matters) && !orders.any(TextOrder::is_wrong)
+        };
+        if !survey.declare().is_ok_and(agrees) {
             self.is_contradicted.store(true, Ordering::Release);
         }
     }

@@ -143,6 +143,14 @@ fn is_name(word: &str, names: &[&str]) -> bool {
     names.iter().any(|name| name.eq_ignore_ascii_case(word) || name[..3].eq_ignore_ascii_case(word))
 }
 
+pub(super) fn is_month(word: &str) -> bool {
+    is_name(word, &MONTHS)
+}
+
+pub(super) fn is_weekday(word: &str) -> bool {
+    is_name(word, &WEEKDAYS)
+}
+
 /// Returns the length of the hour in `H:MM`, `H:MM:SS` or `H:MM:SS.F`.
 fn hour_digits(text: &str) -> Option<usize> {
     let (hour, rest) = text.split_once(':')?;
@@ -162,9 +170,9 @@ fn has_month_name(text: &str) -> bool {
         // The zone follows a time of day.
         let is_zone = || word.len() <= 4 && word.bytes().all(|byte| byte.is_ascii_uppercase()) && text.contains(':');
 
-        if is_name(word, &MONTHS) || word.eq_ignore_ascii_case("sept") {
+        if is_month(word) || word.eq_ignore_ascii_case("sept") {
             has_month = true;
-        } else if !(is_name(word, &WEEKDAYS) || is_one_of(word, &DATE_WORDS) || is_zone()) {
+        } else if !(is_weekday(word) || is_one_of(word, &DATE_WORDS) || is_zone()) {
             return false;
         }
     }

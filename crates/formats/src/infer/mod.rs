@@ -1,8 +1,10 @@
 //! Infers the format and the fields of an input.
 
 mod audit;
+mod cast;
 mod class;
 mod column;
+mod digits;
 mod disorder;
 mod head;
 mod hints;
@@ -13,6 +15,7 @@ mod messages;
 mod name;
 mod notes;
 mod observed;
+mod order;
 mod records;
 mod sample;
 mod structure;
@@ -27,6 +30,7 @@ pub use self::audit::Audit;
 pub use self::disorder::Disorder;
 pub use self::hints::Hints;
 pub use self::messages::infer_messages;
+pub use self::order::TextOrder;
 pub use self::sample::Sample;
 pub use self::survey::Survey;
 use crate::ReadError;

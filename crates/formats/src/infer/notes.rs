@@ -19,18 +19,18 @@ pub(super) enum Kind {
     Guess,
     /// The reason why values that look like another type are text.
     Text,
-    /// The same for values that are meant as text, so that it matters only if they are compared or sorted.
-    Order,
+    /// The same for values that are meant as text, so that it only explains an error about their type.
+    Identifier,
 }
 
 impl Kind {
     /// Returns the kind of a note about digits that are text, in a field or a member with this simple name.
     pub fn of_digits(name: &str) -> Self {
-        if name.split('_').any(|word| IDENTIFIER_WORDS.contains(&word)) { Self::Order } else { Self::Text }
+        if name.split('_').any(|word| IDENTIFIER_WORDS.contains(&word)) { Self::Identifier } else { Self::Text }
     }
 
     pub fn of_lookalike(lookalike: Lookalike) -> Self {
-        if lookalike == Lookalike::Version { Self::Order } else { Self::Text }
+        if lookalike == Lookalike::Version { Self::Identifier } else { Self::Text }
     }
 }
 
@@ -69,9 +69,9 @@ impl Sample {
     }
 
     /// Like [`field_notes`](Self::field_notes), but returns only the reasons why values that look like numbers or times
-    /// are text. It includes those about identifiers and versions, which matter only to a comparison or a sort.
-    pub fn text_notes(&self, is_compared: impl Fn(&str, Option<&str>) -> bool) -> Vec<&str> {
-        self.select_notes([Kind::Text, Kind::Order], is_compared)
+    /// are text. It includes those about identifiers and versions, which only explain an error about their type.
+    pub fn text_notes(&self, is_named: impl Fn(&str, Option<&str>) -> bool) -> Vec<&str> {
+        self.select_notes([Kind::Text, Kind::Identifier], is_named)
     }
 
     fn select_notes(&self, kinds: [Kind; 2], is_wanted: impl Fn(&str, Option<&str>) -> bool) -> Vec<&str> {
@@ -89,7 +89,7 @@ impl Sample {
     pub(super) fn add_notes(&mut self, heading: &str, notes: impl IntoIterator<Item = Note>) {
         for note in notes {
             let is_declared = self.options.fields.iter().any(|(name, _)| self.heading(name) == heading);
-            if is_declared && note.kind != Kind::Order && !self.notes.contains(&note.text) {
+            if is_declared && note.kind != Kind::Identifier && !self.notes.contains(&note.text) {
                 self.notes.push(note.text.clone());
             }
             self.remarks.push((heading.to_owned(), note));

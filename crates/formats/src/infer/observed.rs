@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jiter::Jiter;
 
 use super::class::{Class, Context, Number};
+use super::digits::Digits;
 use super::hints::Hints;
 use super::name::Wanted;
 use super::structure::Structure;
@@ -25,6 +26,9 @@ pub(super) struct Observed {
     pub examples: Vec<(Class, String)>,
     pub values: u64,
     pub words: u64,
+    pub digits: Digits,
+    /// Whether further values can change neither the type nor the note.
+    is_text: bool,
     /// Whether further scalars are ignored.
     pub is_settled: bool,
     /// Whether the contents of further arrays and objects are ignored too.
@@ -49,10 +53,16 @@ impl Observed {
             return;
         }
 
+        if self.is_text && self.digits.add_alike(text) {
+            return;
+        }
+
         let class = Class::of(text, context);
+        self.digits.add(text, class);
         self.values += 1;
         self.words += u64::from(class == Class::Word);
-        self.is_settled = self.values >= MIN_VALUES && class.is_text();
+        self.is_text |= self.values >= MIN_VALUES && class.is_text();
+        self.is_settled = self.is_text && !self.digits.is_provisional();
         self.add_example(class, text);
     }
 
@@ -180,6 +190,10 @@ impl Columns {
             known.values += column.values;
             known.words += column.words;
             known.is_settled |= column.is_settled;
+
+            let verdict = known.digits.verdict();
+            known.digits.merge(column.digits);
+            is_wider |= known.digits.verdict() != verdict;
             column.examples.iter().for_each(|(class, text)| known.add_example(*class, text));
 
             let before = known.structure.clone();

@@ -8,6 +8,7 @@ use squall::{Column, DataType};
 use super::disorder::Disorder;
 use super::hints::Hints;
 use super::notes::{Kind, Note};
+use super::order::TextOrder;
 use super::{column, name, table};
 use crate::decode::json::{format_path, push_key};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format};
@@ -31,6 +32,7 @@ pub struct Sample {
     /// The notes about single fields and alternatives, each with its heading.
     pub(super) remarks: Vec<(String, Note)>,
     pub(super) omission: Option<String>,
+    pub(super) text_orders: Vec<TextOrder>,
 }
 
 impl Sample {
@@ -102,6 +104,7 @@ impl Sample {
             headings: BTreeMap::new(),
             remarks: Vec::new(),
             omission: None,
+            text_orders: Vec::new(),
         }
     }
 

@@ -7,6 +7,7 @@ use squall::{Column, DataType};
 use squall_types::Shape;
 
 use super::class::{Class, Context, Precision};
+use super::digits::Digits;
 use super::observed::MIN_VALUES;
 
 /// An object with more distinct keys is a map.
@@ -24,7 +25,7 @@ pub(super) enum Structure {
     Unknown,
     /// A scalar type other than text, or `json` for values of several kinds.
     Leaf(DataType),
-    Text(Strings),
+    Text(Box<Strings>),
     List(Box<Self>),
     Record(Vec<(String, Self)>),
     Map(Box<Self>),
@@ -38,21 +39,39 @@ pub(super) struct Strings {
     words: u64,
     /// The first string that looks like a number or a time.
     example: Option<(Class, String)>,
+    pub digits: Digits,
 }
 
 impl Strings {
-    fn of(text: &str) -> Self {
-        let text = text.trim();
-        match Class::of(text, Context::JsonString) {
-            _ if text.is_empty() => Self::default(),
-            Class::NullMarker | Class::NonFinite | Class::PaddedClock => Self::default(),
-            Class::Word | Class::Code => Self { values: 1, words: 1, example: None },
-            class => Self { values: 1, words: 0, example: Some((class, text[..text.floor_char_boundary(256)].into())) },
+    /// Adds a string, unless it is a date or a time in ISO 8601. Returns that type if it is.
+    fn add(&mut self, text: &str) -> Option<DataType> {
+        if self.values >= MIN_VALUES && self.digits.add_alike(text.trim()) {
+            return None;
         }
+
+        let time = if text.len() == "2026-01-31".len() { DataType::Date } else { DataType::Timestamp };
+        if text.as_bytes().get(4) == Some(&b'-') && time.decode_member(&text.into()).is_some() {
+            return Some(time);
+        }
+
+        let text = text.trim();
+        if text.is_empty() {
+            return None;
+        }
+
+        let class = Class::of(text, Context::JsonString);
+        self.digits.add(text, class);
+        match class {
+            Class::NullMarker | Class::NonFinite | Class::PaddedClock => return None,
+            Class::Word | Class::Code => self.words += 1,
+            _ => _ = self.example.get_or_insert_with(|| (class, text[..text.floor_char_boundary(256)].into())),
+        }
+        self.values += 1;
+        None
     }
 
     fn is_settled(&self) -> bool {
-        self.values >= MIN_VALUES
+        self.values >= MIN_VALUES && !self.digits.is_provisional()
     }
 
     fn merge(&mut self, later: Self) {
@@ -60,6 +79,7 @@ impl Strings {
             self.values += later.values;
             self.words += later.words;
             self.example = self.example.take().or(later.example);
+            self.digits.merge(later.digits);
         }
     }
 
@@ -85,6 +105,7 @@ impl Structure {
         match (&mut *self, peek) {
             (_, Peek::Null) | (Self::Leaf(DataType::Json), _) => parser.known_skip(peek).ok()?,
             (Self::Text(strings), Peek::String) if strings.is_settled() => parser.known_skip(peek).ok()?,
+            (Self::Text(strings), Peek::String) => _ = strings.add(parser.known_str().ok()?),
             (Self::List(item), Peek::Array) => {
                 let mut next = parser.known_array().ok()?;
                 while next.is_some() {
@@ -146,7 +167,7 @@ impl Structure {
             (Self::Unknown, other) | (Self::Leaf(DataType::Date | DataType::Timestamp), other @ Self::Text(_)) => {
                 *self = other;
             }
-            (Self::Text(own), Self::Text(other)) => own.merge(other),
+            (Self::Text(own), Self::Text(other)) => own.merge(*other),
             (Self::Leaf(own), Self::Leaf(other)) => *own = common_leaf(*own, other),
             (Self::List(own), Self::List(other)) | (Self::Map(own), Self::Map(other)) => own.merge(*other),
             (Self::Record(_) | Self::Map(_), Self::Record(members)) => {
@@ -179,7 +200,7 @@ impl Structure {
     /// Returns a structure for later values, which can be merged into this one. It skips the strings that are settled.
     pub fn blank(&self) -> Self {
         match self {
-            Self::Text(strings) if !strings.is_settled() => Self::Text(Strings::default()),
+            Self::Text(strings) if !strings.is_settled() => Self::Text(Box::default()),
             Self::Unknown | Self::Leaf(_) | Self::Text(_) => self.clone(),
             Self::List(item) => Self::List(Box::new(item.blank())),
             Self::Map(value) => Self::Map(Box::new(value.blank())),
@@ -217,10 +238,8 @@ fn scalar_type(json: &str) -> DataType {
 }
 
 fn of_string(text: &str) -> Structure {
-    let time = if text.len() == "2026-01-31".len() { DataType::Date } else { DataType::Timestamp };
-    let is_time = text.as_bytes().get(4) == Some(&b'-') && time.decode_member(&text.into()).is_some();
-
-    if is_time { Structure::Leaf(time) } else { Structure::Text(Strings::of(text)) }
+    let mut strings = Strings::default();
+    strings.add(text).map_or_else(|| Structure::Text(Box::new(strings)), Structure::Leaf)
 }
 
 fn common_leaf(a: DataType, b: DataType) -> DataType {

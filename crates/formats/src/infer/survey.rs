@@ -300,6 +300,7 @@ impl Survey {
         } else if sample.options.format == Some(Format::Json) {
             for (path, structure) in json::parents(&self.findings.columns) {
                 if sample.offer(&path, self.with_options(nested_field(&structure))) {
+                    sample.judge_members(&path, &[], &structure);
                     sample.add_notes(&path, notes::about_members(&path.escape_debug().to_string(), &structure));
                 }
             }
@@ -351,6 +352,7 @@ impl Survey {
                 sample.options.decimal_separator.get_or_insert('.');
             }
 
+            self.judge_order(sample, column, name, field.kind);
             if column.is_extra && self.hints.type_of(name, &column.path).is_none() {
                 sample.offer_as(name.clone(), &column.path, field);
             } else {
@@ -370,9 +372,20 @@ impl Survey {
 
             let separator = Separator::Given(sample.options.decimal_separator.unwrap_or('.'));
             let (field, notes) = self.field(column, &name, separator);
+            self.judge_order(sample, column, &name, field.kind);
             let field = Field { folder: Some(column.path.clone()), leading_zeros: None, ..field };
             sample.declare(name, &column.path, field, &[]);
             sample.add_notes(&column.path, notes);
+        }
+    }
+
+    /// Records whether the order of a column's text misleads, unless the user has chosen its type.
+    fn judge_order(&self, sample: &mut Sample, column: &Observed, name: &str, kind: FieldType) {
+        match kind {
+            _ if self.hints.type_of(name, &column.path).is_some() => {}
+            FieldType::Text => sample.judge_text(&column.path, &[], &column.digits),
+            FieldType::Nested(_) => sample.judge_members(&column.path, &[], &column.structure),
+            _ => {}
         }
     }
 

@@ -1,11 +1,8 @@
 //! Chooses the fields, names and types with which a query reads its inputs.
 
-use squall_formats::FieldType;
-
 use super::input::{Input, Origin};
 use super::query::{AdHocQuery, Inference, into_error, invalid};
-use super::statement::{KeyName, Statement};
-use super::subscripts::{self, Ambiguous};
+use super::statement::Statement;
 use crate::codes;
 use crate::problem::{InvalidFile, Problems};
 
@@ -27,57 +24,10 @@ impl AdHocQuery {
             planned = self.plan_with_any_spelling();
         }
 
-        let ambiguous = subscripts::find(&self.statement, &self.sources.inputs);
-        if planned.is_ok() && self.has_json_subscripts() {
-            planned = self.plan_preferring_json();
-        }
         planned.or_else(|error| self.plan_untyped(error)).map_err(|error| self.with_notes(&error))?;
 
-        self.add_sort_keys_to_usage();
-        self.report_subscripts(&ambiguous)
-    }
-
-    /// Adds the keys of the final `ORDER BY` to the compared names. Only the plan can tell the name at a position.
-    fn add_sort_keys_to_usage(&mut self) {
-        let mut names = Vec::new();
-        for key in &self.statement.order {
-            match &key.name {
-                KeyName::Position(position) => names.push(self.columns()[position - 1].name.to_lowercase()),
-                KeyName::Name(name) => names.push(name.to_lowercase()),
-                KeyName::Expression => {}
-            }
-        }
-        self.statement.usage.compared.extend(names);
-    }
-
-    /// Refuses the ambiguous subscripts, or warns about the way in which each counts in this query.
-    fn report_subscripts(&mut self, ambiguous: &[Ambiguous]) -> Result<(), InvalidFile> {
-        let sql = &self.statement.sql;
-        if self.sources.refuses_ambiguous_subscripts && !ambiguous.is_empty() {
-            let mut problems = Problems::default();
-            for Ambiguous { span, help, .. } in ambiguous {
-                let message = "this subscript can count from 1 or from 0, depending on the rest of the query";
-                problems.general(message).code(codes::INVALID_SQL).help(help.clone()).span = Some(span.clone());
-            }
-            return Err(into_error(sql, problems));
-        }
-
-        // The warnings replace the note that a field is read as JSON.
-        for Ambiguous { input, field, .. } in ambiguous {
-            self.sources.inputs[*input].subscript_notes.retain(|(noted, _)| noted != field);
-        }
-        for Ambiguous { input, field, span, help } in ambiguous {
-            let input = &mut self.sources.inputs[*input];
-            let is_json = input.options.fields.iter().nth(*field).is_some_and(|(_, it)| it.kind == FieldType::Json);
-            let first = u8::from(!is_json);
-
-            let text = &sql[span.clone()];
-            let note = (*field, format!("`{text}` counts from {first} here, but not in every query; {help}"));
-            if !input.subscript_notes.contains(&note) {
-                input.subscript_notes.push(note);
-            }
-        }
-        Ok(())
+        self.audit_orders();
+        self.check_guesses()
     }
 
     /// Infers the fields from all records. Returns `false` if that has been done.
@@ -97,7 +47,6 @@ impl AdHocQuery {
     fn can_audit(&self) -> bool {
         self.sources.base.is_none()
             && self.statement.limit.is_none()
-            && !self.has_json_subscripts()
             && self.sources.inputs.iter().all(Input::can_audit)
     }
 
@@ -132,35 +81,15 @@ impl AdHocQuery {
         self.statement.dotted.iter().any(|word| self.sources.inputs.iter().any(|input| input.has_member(word)))
     }
 
-    /// Returns `true` if the query indexes an inferred list, and uses no syntax of nested types.
-    fn has_json_subscripts(&self) -> bool {
-        let Statement { mentions, subscripted, .. } = &self.statement;
-        let sets_types = mentions.iter().flat_map(|it| &it.hints).any(|hints| !hints.types.is_empty());
-        !sets_types && !self.names_member() && self.sources.inputs.iter().any(|input| input.has_list(subscripted))
-    }
-
-    /// Plans with plain JSON if that is valid, because such a query's subscripts count from 0 in release 0.3.
-    fn plan_preferring_json(&mut self) -> Result<(), InvalidFile> {
-        let typed = Vec::from_iter(self.sources.inputs.iter().map(|input| input.options.fields.clone()));
-        self.adapt_inputs(|input, _| input.forget_nested_types());
-
-        self.plan().or_else(|_| {
-            for (input, fields) in self.sources.inputs.iter_mut().zip(typed) {
-                input.options.fields = fields;
-                input.subscript_notes.clear();
-            }
-            self.plan()
-        })
-    }
-
-    /// Plans a query that treats nested fields as plain JSON. A query that names members keeps its error.
+    /// Plans a query that treats nested fields as plain JSON. A query that names members keeps its error, and so does
+    /// one that subscripts a list, because those of JSON count from 0.
     fn plan_untyped(&mut self, error: InvalidFile) -> Result<(), InvalidFile> {
         let is_misspelt = error.problems().iter().any(|it| it.message.starts_with(squall_sql::UNKNOWN_MEMBER));
         if is_misspelt || self.names_member() || !self.adapt_inputs(|input, _| input.forget_nested_types()) {
             return Err(error);
         }
 
-        self.plan().or(Err(error))
+        if self.plan().is_ok() && self.json_subscripts(None).next().is_none() { Ok(()) } else { Err(error) }
     }
 
     /// Returns `true` if `adapt` changes any input.

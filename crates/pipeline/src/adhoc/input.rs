@@ -58,8 +58,6 @@ pub(super) struct Input {
     pub sample: Option<Sample>,
     /// The result for the part of a pipe that has been read, once it differs from the sample.
     pub watched: Arc<Mutex<Option<Sample>>>,
-    /// The notes about the way in which subscripts count, each with the position of its field.
-    pub subscript_notes: Vec<(usize, String)>,
     /// The positions of the fields that are not decoded.
     pub unused: BTreeSet<usize>,
     pub event_time: Option<String>,
@@ -85,7 +83,6 @@ impl Input {
             options,
             sample: None,
             watched: Arc::default(),
-            subscript_notes: Vec::new(),
             unused: BTreeSet::new(),
             event_time: None,
             disorder: Duration::ZERO,

@@ -8,6 +8,7 @@ mod chart;
 mod copy;
 mod drift;
 mod fields;
+mod guesses;
 mod input;
 mod nested;
 mod notes;
@@ -20,7 +21,6 @@ mod session;
 mod statement;
 #[doc(hidden)]
 pub mod stored;
-mod subscripts;
 mod tokens;
 mod usage;
 mod views;

@@ -45,24 +45,16 @@ impl Input {
             && !fields().any(|(name, _)| refers_to(word, name))
     }
 
-    /// Returns `true` if a word names a field that contains a nested list.
-    pub fn has_list(&self, words: &[Word]) -> bool {
-        let mut named = self.options.fields.iter().filter(|(name, _)| words.iter().any(|word| refers_to(word, name)));
-        named.any(|(_, field)| has_list(field.kind.into()))
-    }
-
     /// Declares the nested fields as `json`. Returns `false` if there are none.
     pub fn forget_nested_types(&mut self) -> bool {
         let before = std::mem::take(&mut self.options.fields);
 
         let mut fields = Fields::new();
-        for (index, (name, field)) in before.iter().enumerate() {
+        for (name, field) in before.iter() {
             let mut field = field.clone();
             if matches!(field.kind, FieldType::Nested(_)) {
                 field.kind = FieldType::Json;
                 field.verbatim = false;
-                let note = format!("this query reads `{name}` as json, whose subscripts count from 0");
-                self.subscript_notes.push((index, note));
             }
             fields = fields.with(name, field);
         }
@@ -76,14 +68,5 @@ pub(super) fn has_member(data_type: DataType, word: &Word) -> bool {
     data_type.shape().is_some_and(|shape| match shape {
         Shape::Record(members) => members.iter().any(|it| refers_to(word, &it.name) || has_member(it.data_type, word)),
         Shape::List(part) | Shape::Map(part) => has_member(*part, word),
-    })
-}
-
-fn has_list(data_type: DataType) -> bool {
-    let contains = |part: DataType| part.item().is_some() || has_list(part);
-    data_type.shape().is_some_and(|shape| match shape {
-        Shape::Record(members) => members.iter().any(|it| contains(it.data_type)),
-        Shape::List(_) => true,
-        Shape::Map(value) => contains(*value),
     })
 }

@@ -9,26 +9,27 @@ use super::nested::has_member;
 use super::statement::Statement;
 
 impl Input {
-    /// Returns the guesses of the inference, and the warnings about subscripts.
+    /// Returns the guesses of the inference.
     pub fn notes(&self, statement: &Statement) -> Vec<&str> {
         let mut notes = Vec::new();
         if let Some(sample) = &self.sample {
             notes.extend(self.general_notes(sample, statement));
             notes.extend(self.field_notes(sample, statement, &|_| true));
         }
-
-        let used = self.subscript_notes.iter().filter(|(field, _)| !self.unused.contains(field));
-        notes.extend(used.map(|(_, note)| note.as_str()));
         notes
+    }
+
+    /// Returns the result of the inference that has continued during the run.
+    pub fn latest_sample(&self) -> Option<Sample> {
+        match &self.audit {
+            Some(audit) => audit.latest(),
+            None => self.watched.lock().clone(),
+        }
     }
 
     /// Returns the notes that the records after the sample have added.
     pub fn late_notes(&self, statement: &Statement) -> Vec<String> {
-        let latest = match &self.audit {
-            Some(audit) => audit.latest(),
-            None => self.watched.lock().clone(),
-        };
-        let Some((sample, latest)) = self.sample.as_ref().zip(latest) else { return Vec::new() };
+        let Some((sample, latest)) = self.sample.as_ref().zip(self.latest_sample()) else { return Vec::new() };
 
         // A pipe keeps the options of its sample, so a note about other options would be false.
         let mut notes = if self.audit.is_some() { self.general_notes(&latest, statement) } else { Vec::new() };
@@ -74,15 +75,7 @@ impl Input {
             !names_members || usage.names.contains(&member.to_lowercase())
         };
 
-        let mut notes = sample.field_notes(is_read);
-        for note in
-            sample.text_notes(|heading, member| is_kept(heading) && self.is_among(&usage.compared, heading, member))
-        {
-            if !notes.contains(&note) {
-                notes.push(note);
-            }
-        }
-        notes
+        sample.field_notes(is_read)
     }
 
     fn used_field(&self, heading: &str) -> Option<(&str, &Field)> {

@@ -11,7 +11,7 @@ use squall_connectors::stdio::StdinOptions;
 use squall_formats::Audit;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
-use squall_sql::physical::SortOrder;
+use squall_sql::physical::{SortOrder, ValueUse};
 
 use super::base::Base;
 use super::drift::{Drift, Watcher};
@@ -80,7 +80,6 @@ pub(super) struct Sources {
     pub reads_stdin: bool,
     /// Whether an error in a row ends the run.
     pub fails_on_errors: bool,
-    pub refuses_ambiguous_subscripts: bool,
     pub inputs: Vec<Input>,
     /// The SQL that replaces each mention of a path.
     pub names: Vec<(Span, String)>,
@@ -121,6 +120,10 @@ pub struct AdHocQuery {
     json_keys: Vec<usize>,
     /// For each input, the columns that the query reads.
     pub(super) used: Vec<BTreeSet<usize>>,
+    /// The values of the inputs that the query or its reader puts in order.
+    pub(super) ordered: Vec<ValueUse>,
+    /// The values of the inputs that have a position as their subscript.
+    pub(super) subscripted: Vec<ValueUse>,
     /// Whether a [`Form::Table`] is read while recorded input is still being read.
     shows_progress: bool,
     drift: Drift,
@@ -147,6 +150,8 @@ impl AdHocQuery {
             column_names: Vec::new(),
             json_keys: Vec::new(),
             used,
+            ordered: Vec::new(),
+            subscripted: Vec::new(),
             shows_progress: true,
             drift: Drift::default(),
             warnings: Vec::new(),
@@ -170,11 +175,36 @@ impl AdHocQuery {
         if !self.sort_columns.is_empty() {
             pipeline = self.check(&self.edits(true, true), false)?;
         }
-        self.add_json_keys(&pipeline.streams[&self.ids[0]].columns);
         if let Some(Kind::Query { query, .. }) = pipeline.component(&self.ids[0]).map(|bolt| &bolt.kind) {
             self.used = self.sources.inputs.iter().map(|input| query.used_columns(&input.id)).collect();
+            self.trace(query);
         }
+        self.add_json_keys(&pipeline.streams[&self.ids[0]].columns);
         Ok(())
+    }
+
+    /// Records the values that the query subscripts or orders, including the keys by which its reader sorts.
+    fn trace(&mut self, query: &squall_sql::Query) {
+        let traces = query.traces();
+        self.subscripted.clone_from(&traces.subscripted);
+        self.ordered.clone_from(&traces.ordered);
+
+        for (index, (column, _)) in self.order.iter().enumerate() {
+            let written = self.statement.order.get(index).filter(|key| !matches!(key.name, KeyName::Position(_)));
+            for value in traces.results.get(*column).into_iter().flatten() {
+                let input = self.sources.inputs.iter().find(|input| input.id == value.stream);
+                let field = input.and_then(|input| input.options.fields.iter().nth(value.column));
+                let name = self.schema.columns.get(*column).map(|it| it.name.as_str()).or(field.map(|(name, _)| name));
+
+                let operand = match written {
+                    Some(key) => self.statement.sql[key.span.clone()].to_owned(),
+                    None => identifier(name.unwrap_or_default()),
+                };
+                if self.ordered.iter().all(|known| known.value != *value) {
+                    self.ordered.push(ValueUse { value: value.clone(), operand });
+                }
+            }
+        }
     }
 
     /// Sorts a table that has no `ORDER BY` as its subquery does. Appended rows are shown as they come.
@@ -332,10 +362,10 @@ impl AdHocQuery {
         notes.chain(self.warnings.iter().map(String::as_str))
     }
 
-    /// Returns the ways in which the records that have been read so far differ from their samples.
+    /// Returns the notes that depend on the records read so far, such as the ways in which they differ from their samples.
     pub fn late_notes(&self) -> Vec<String> {
         let notes = self.sources.inputs.iter().flat_map(|input| input.late_notes(&self.statement));
-        self.drift.notes().into_iter().chain(notes).collect()
+        self.drift.notes().into_iter().chain(notes).chain(self.order_notes()).collect()
     }
 
     fn audits(&self) -> impl Iterator<Item = &Audit> {
@@ -362,7 +392,7 @@ impl AdHocQuery {
 
     /// Returns `true` if one of the [`late_notes`](Self::late_notes) can make the result wrong without a rejected row.
     pub fn has_misread_field(&self) -> bool {
-        self.drift.has_misread_field()
+        self.drift.has_misread_field() || self.has_wrong_order()
     }
 
     /// Returns the plan of the query, and the state that it keeps.

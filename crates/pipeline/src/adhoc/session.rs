@@ -127,7 +127,6 @@ pub struct Session {
     /// Clones share the views, so that completion sees those of the shell.
     views: Arc<Mutex<Views>>,
     refuses_urls: bool,
-    is_interactive: bool,
 }
 
 impl Session {
@@ -145,18 +144,11 @@ impl Session {
         Self { stdin, ..self }
     }
 
-    /// Says whether a person is typing the queries. If so, a subscript that can count from 1 or from 0 is an error.
-    /// Otherwise it causes a warning, so that scripts keep their meaning.
-    #[must_use]
-    pub fn interactive(self, is_interactive: bool) -> Self {
-        Self { is_interactive, ..self }
-    }
-
-    /// Returns an [interactive](Self::interactive) session for queries that are checked while they are typed. It has no
-    /// pipes and no views, and does not connect to URLs, which may be half written.
+    /// Returns a session for queries that are checked while they are typed. It has no pipes and no views, and does not
+    /// connect to URLs, which may be half written.
     #[must_use]
     pub fn for_editor(self) -> Self {
-        Self { base: self.base, refuses_urls: true, is_interactive: true, ..Self::default() }
+        Self { base: self.base, refuses_urls: true, ..Self::default() }
     }
 
     /// Runs `CREATE VIEW` or `DROP VIEW`. See [`prepare_until`](Self::prepare_until) for `is_stopped`.
@@ -294,7 +286,6 @@ impl Session {
         }
         let mut resolver = Resolver { session: self, statement: &statement, sources: Sources::default() };
         resolver.sources.base.clone_from(&self.base);
-        resolver.sources.refuses_ambiguous_subscripts = self.is_interactive;
         resolver.resolve()?;
         let sources = resolver.sources;
         AdHocQuery::new(statement, sources, inference, is_stopped)

@@ -61,8 +61,6 @@ pub(super) struct Statement {
     pub last_words: Vec<Word>,
     /// The words that follow a dot.
     pub dotted: Vec<Word>,
-    /// The words that have a subscript, unless a dot follows that.
-    pub subscripted: Vec<Word>,
     pub usage: Usage,
     /// Whether the query is `SELECT * FROM input LIMIT n`.
     pub is_peek: bool,
@@ -205,9 +203,6 @@ impl Statement {
                 }
                 if *tokens.token(at + 1) != Token::Period {
                     statement.last_words.push(word.clone());
-                }
-                if *tokens.token(at + 1) == Token::LBracket && *tokens.token(at + 4) != Token::Period {
-                    statement.subscripted.push(word.clone());
                 }
             }
             if tokens.is(at + 1, &["AS"]) && *tokens.token(at + 2) == Token::LParen {

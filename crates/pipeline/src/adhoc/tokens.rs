@@ -47,33 +47,16 @@ impl Tokens {
         self.0[first].1.start..self.0[last].1.end
     }
 
-    /// Returns the position of the first qualifier of the name at `at`, or `at` if it has none.
-    pub fn name_start(&self, mut at: usize) -> usize {
-        while at >= 2 && *self.token(at - 1) == Token::Period && matches!(self.token(at - 2), Token::Word(_)) {
-            at -= 2;
-        }
-        at
-    }
-
     /// Returns the position of the parenthesis that closes the one at `open`.
     pub fn closing(&self, open: usize) -> Option<usize> {
-        self.matching(open, &Token::LParen, &Token::RParen)
-    }
-
-    /// Like [`closing`](Self::closing), for a square bracket.
-    pub fn closing_bracket(&self, open: usize) -> Option<usize> {
-        self.matching(open, &Token::LBracket, &Token::RBracket)
-    }
-
-    fn matching(&self, open: usize, left: &Token, right: &Token) -> Option<usize> {
-        if self.token(open) != left {
+        if *self.token(open) != Token::LParen {
             return None;
         }
 
         let mut depth = 0_usize;
         (open..self.0.len()).find(|at| {
-            depth += usize::from(self.token(*at) == left);
-            depth -= usize::from(self.token(*at) == right);
+            depth += usize::from(*self.token(*at) == Token::LParen);
+            depth -= usize::from(*self.token(*at) == Token::RParen);
             depth == 0
         })
     }

@@ -11,8 +11,6 @@ use super::tokens::Tokens;
 pub(super) struct Usage {
     /// All words, and the keys that are written as text, as in `doc ->> 'key'`.
     pub names: BTreeSet<String>,
-    /// The names whose order matters.
-    pub compared: BTreeSet<String>,
     /// Whether a key is written as text.
     pub has_keys: bool,
     /// Whether a select list has `*`.
@@ -27,9 +25,6 @@ impl Usage {
             match (tokens.token(before), tokens.token(at)) {
                 (_, Token::Word(word)) => {
                     usage.names.insert(word.value.to_lowercase());
-                    if is_compared(tokens, at) {
-                        usage.compared.insert(word.value.to_lowercase());
-                    }
                 }
                 (Token::Arrow | Token::LongArrow | Token::LBracket, Token::SingleQuotedString(key)) => {
                     usage.names.insert(key.to_lowercase());
@@ -42,18 +37,4 @@ impl Usage {
         }
         usage
     }
-}
-
-/// Returns `true` if the name that ends at `at` is compared, or is the first key of an order, without a conversion.
-fn is_compared(tokens: &Tokens, at: usize) -> bool {
-    if matches!(tokens.token(at + 1), Token::Period | Token::DoubleColon | Token::LParen) {
-        return false;
-    }
-
-    let is_comparison = |at| matches!(tokens.token(at), Token::Lt | Token::LtEq | Token::Gt | Token::GtEq);
-    let before = tokens.name_start(at).wrapping_sub(1);
-    let is_extreme = *tokens.token(before) == Token::LParen && tokens.is(before.wrapping_sub(1), &["MIN", "MAX"]);
-    let is_sorted = tokens.is(before, &["BY"]) && tokens.is(before.wrapping_sub(1), &["ORDER"]);
-
-    is_extreme || is_sorted || is_comparison(before) || is_comparison(at + 1) || tokens.is(at + 1, &["BETWEEN"])
 }

@@ -1,5 +1,6 @@
 //! Ad hoc queries over files and over the components of a pipeline file.
 
+mod guesses;
 mod notes;
 
 use std::fmt::Write as _;

@@ -304,6 +304,10 @@ impl Aggregate {
         Self { function, ..self }
     }
 
+    pub(crate) fn function(&self) -> Function {
+        self.function
+    }
+
     /// Returns `true` for a variance or a standard deviation.
     pub(crate) fn is_spread(&self) -> bool {
         matches!(self.function, Function::Variance { .. } | Function::Stddev { .. })

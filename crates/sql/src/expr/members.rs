@@ -91,7 +91,7 @@ pub(crate) fn leading_name(root: &Ast, chain: &[AccessExpr]) -> (Ast, usize) {
 }
 
 /// Returns the dotted name that `object -> key` stands for, if its keys are constants.
-fn arrow_path(object: &Ast, key: &Ast) -> Option<Vec<Ident>> {
+pub(crate) fn arrow_path(object: &Ast, key: &Ast) -> Option<Vec<Ident>> {
     let Ast::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(key), span }) = key else { return None };
     let mut path = match object {
         Ast::CompoundIdentifier(parts) => parts.clone(),

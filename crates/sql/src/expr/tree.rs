@@ -204,6 +204,16 @@ impl Expr {
         self.tree.as_ref().map_or(Narrow::None, |tree| tree.narrow)
     }
 
+    /// Returns the expression as it was written.
+    pub(crate) fn syntax(&self) -> Option<&ast::Expr> {
+        self.tree.as_ref().map(|tree| &tree.syntax)
+    }
+
+    /// Returns the column that a part of the [syntax](Self::syntax) stands for.
+    pub(crate) fn column_of(&self, part: &ast::Expr) -> Option<usize> {
+        self.tree.as_ref()?.references.iter().find(|known| known.syntax == *part).map(|known| known.column)
+    }
+
     /// Returns `true` if the expression can tell JSON's `null` from NULL.
     pub(crate) fn can_be_json_null(&self) -> bool {
         self.marked().is_some()

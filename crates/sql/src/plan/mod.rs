@@ -47,6 +47,7 @@ mod state_version;
 mod subquery;
 mod supported;
 mod temporal;
+mod traces;
 mod transform;
 mod unnest;
 mod values;
@@ -61,6 +62,7 @@ use std::ops::Range;
 
 pub use proctime::{uses_arrival_time, uses_proctime};
 pub use schema::{Catalog, StreamSchema};
+use traces::Traces;
 
 use crate::expr::types::stays_float;
 use crate::{Expr, SqlError};
@@ -123,7 +125,8 @@ fn plan_rewritten(sql: &str, mut query: sqlparser::ast::Query, catalog: &Catalog
 
         let mut planner = Planner::new(sql, &catalog);
         let output = planner.query(&query, None);
-        planner.into_query(output)
+        let traces = output.as_ref().map_or_default(|branch| Traces::of(&branch.plan, &query));
+        planner.into_query(output).map(|planned| Query { traces, ..planned })
     };
 
     let rules = catalog.env.rules();
@@ -155,6 +158,7 @@ pub struct Query {
     has_open_windows: bool,
     explanation: String,
     removal_steps: removals::RemovalSteps,
+    traces: Traces,
 }
 
 impl Query {
@@ -255,6 +259,12 @@ impl Query {
     /// Returns the steps that an edit must keep, if the query's readers apply its removals.
     pub fn removal_steps(&self) -> &physical::RemovalSteps {
         &self.removal_steps
+    }
+
+    /// Returns the values of the inputs that the query orders, subscripts or passes on.
+    #[doc(hidden)]
+    pub fn traces(&self) -> &Traces {
+        &self.traces
     }
 
     /// Returns `true` if the query has keyed state: it aggregates, ranks or joins two streams.

@@ -16,6 +16,7 @@ pub use super::rules::{Demand, JoinRange, Threshold};
 pub use super::schema::{VERSION_COLUMNS, VERSIONS};
 pub use super::spans::Spans;
 pub use super::state_version::layout_version;
+pub use super::traces::{InputValue, Traces, ValueUse};
 pub use super::transform::{Item, Lookup, Step, Transform};
 pub use super::volatile::{CURRENT_TIME, RANDOM, UUID};
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};

@@ -248,6 +248,7 @@ impl<'a> Planner<'a> {
             },
             explanation: explain::explain(&tree, &plan),
             removal_steps: super::removals::RemovalSteps::of(&tree),
+            traces: super::Traces::default(),
             plan,
             streams: self.streams.clone(),
             tables: self.tables.clone(),

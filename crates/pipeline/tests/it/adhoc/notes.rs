@@ -4,11 +4,11 @@ use squall_pipeline::{Session, scaffold};
 
 use super::{Folder, run};
 
-const NESTED: &str = r#"{"xy":[12,108],"tags":["a","b"],"items":[{"p":"9","q":1}],"o":{"p":"9","q":1,"l":[5,6]},"id":"9"}
+pub(super) const NESTED: &str = r#"{"xy":[12,108],"tags":["a","b"],"items":[{"p":"9","q":1}],"o":{"p":"9","q":1,"l":[5,6]},"id":"9"}
 {"items":[{"p":"10","q":2}],"o":{"p":"10","q":2},"id":"10"}
 "#;
 
-fn folder(name: &str, text: &str) -> Folder {
+pub(super) fn folder(name: &str, text: &str) -> Folder {
     let folder = Folder::new();
     folder.write(name, text);
     folder
@@ -32,65 +32,21 @@ fn answer(folder: &Folder, sql: &str) -> (String, String) {
 
 /// Checks the rows of a query, and that it has one note that contains `note`, or none if that is empty.
 #[track_caller]
-fn check(folder: &Folder, sql: &str, rows: &str, note: &str) {
+pub(super) fn check(folder: &Folder, sql: &str, rows: &str, note: &str) {
     let (found, notes) = answer(folder, sql);
     assert_eq!(found, rows, "{sql}\n{notes}");
     assert!(notes.contains(note) && notes.lines().count() == usize::from(!note.is_empty()), "{sql}\n{notes}");
 }
 
 #[test]
-fn a_script_keeps_the_meaning_of_an_ambiguous_subscript_and_gets_a_warning() {
-    let folder = folder("a.jsonl", NESTED);
-    let help = "write (xy::list(int))[1] to count from 1, or (xy ->> 1)::int to count from 0";
-
-    check(&folder, "SELECT sum(xy[1]) FROM '@a.jsonl'", "12", "`xy[1]` counts from 1 here");
-    check(&folder, "SELECT sum(xy[1]::int) FROM '@a.jsonl'", "108", "`xy[1]` counts from 0 here");
-    check(&folder, "SELECT sum(xy[1]), max(xy[1]) FROM '@a.jsonl'", "12 12", help);
-}
-
-#[test]
-fn an_interactive_session_refuses_an_ambiguous_subscript_and_offers_two_clear_forms() {
-    let folder = folder("a.jsonl", NESTED);
-
-    for session in [Session::default().interactive(true), Session::default().for_editor()] {
-        for (subscript, from_one, from_zero) in [
-            ("xy[1]", "12", "108"),
-            ("t.xy[0]", "12", "12"),
-            ("tags[2 - 1]", "a", "b"),
-            ("o['l'][1]", "5", "6"),
-            ("items[1]", r#"{"p":"9","q":1}"#, "null"),
-        ] {
-            let sql = |value: &str| format!("SELECT ({value})::text FROM '@a.jsonl' t WHERE id = '9'");
-            let (error, place) = folder.refusal(&session, &sql(subscript));
-            assert_eq!(place, subscript, "{error}");
-
-            let help = error.problems()[0].help.as_deref().unwrap();
-            let forms = help.trim_start_matches("write ").trim_end_matches(" to count from 0");
-            let (first, second) = forms.split_once(" to count from 1, or ").unwrap();
-            let answers = [first, second].map(|form| folder.answer(&session, &sql(form)).replace(' ', ""));
-            assert_eq!(answers, [from_one, from_zero], "{help}");
-        }
-
-        for (sql, expected) in [
-            ("SELECT sum(items[1].q) FROM '@a.jsonl'", "3"),
-            ("SELECT sum(cardinality(xy[1:1])) FROM '@a.jsonl'", "1"),
-            ("SELECT sum(o['q']::int) FROM '@a.jsonl'", "3"),
-            ("SELECT sum(xy[1]::int) FROM read_json('@a.jsonl', types => {'xy': 'list(int)'})", "12"),
-        ] {
-            assert_eq!(folder.answer(&session, sql), expected, "{sql}");
-        }
-    }
-}
-
-#[test]
 fn a_query_gets_the_notes_about_the_members_that_it_reads() {
     let folder = folder("a.jsonl", NESTED);
 
-    check(&folder, "SELECT max(i.p) FROM '@a.jsonl', UNNEST(items) i", "9", "`items[].p` is text");
+    check(&folder, "SELECT count(i.p) FROM '@a.jsonl', UNNEST(items) i", "2", "`items[].p` is text");
     check(&folder, "SELECT max(i.q) FROM '@a.jsonl', UNNEST(items) i", "2", "");
-    check(&folder, "SELECT max(o.p) FROM '@a.jsonl'", "9", "`o_p` is text");
-    check(&folder, "SELECT max(o.p), count(o) FROM '@a.jsonl'", "9 2", "`o.p` is text");
-    check(&folder, "SELECT max(o['p']) FROM '@a.jsonl' WHERE o.q > 0", "9", "`o.p` is text");
+    check(&folder, "SELECT count(o.p) FROM '@a.jsonl'", "2", "`o_p` is text");
+    check(&folder, "SELECT count(o.p), count(o) FROM '@a.jsonl'", "2 2", "`o.p` is text");
+    check(&folder, "SELECT count(o['p']) FROM '@a.jsonl' WHERE o.q > 0", "2", "`o.p` is text");
     check(&folder, "SELECT max(o.q), count(o) FROM '@a.jsonl'", "2 2", "");
 
     let (error, _) = folder.refusal(&Session::default(), "SELECT sum(i.p) FROM '@a.jsonl', UNNEST(items) i");
@@ -98,15 +54,12 @@ fn a_query_gets_the_notes_about_the_members_that_it_reads() {
 }
 
 #[test]
-fn identifiers_and_versions_get_a_note_only_if_their_order_matters() {
+fn identifiers_and_versions_get_no_note() {
     let folder = folder("a.jsonl", NESTED);
     folder.write("v.csv", "n,release\n1,1.9.0\n2,1.10.0\n");
 
     check(&folder, "SELECT id, count(*) AS n FROM '@a.jsonl' GROUP BY id ORDER BY id::int", "9 1, 10 1", "");
-    check(&folder, "SELECT max(id) FROM '@a.jsonl'", "9", "`id` is text");
-    check(&folder, "SELECT id FROM '@a.jsonl' ORDER BY 1", "10, 9", "`id` is text");
     check(&folder, "SELECT count(release) FROM '@v.csv'", "2", "");
-    check(&folder, "SELECT n FROM '@v.csv' WHERE v.release > '1.5'", "1", "string_to_array");
 }
 
 #[test]
@@ -134,7 +87,7 @@ fn a_value_beyond_the_sample_adds_its_note() {
     let start = format!("{},23:59,1.5\n", "x".repeat(1_000)).repeat(1_500);
     let folder = folder("a.csv", &format!("pad,t,n\n{start}x,9:05,\"101,102\"\n"));
 
-    check(&folder, "SELECT max(t) FROM '@a.csv'", "9:05", "`t` is text, but has times");
+    check(&folder, "SELECT count(t) FROM '@a.csv'", "1501", "`t` is text, but has times");
     check(&folder, "SELECT max(n)::int FROM '@a.csv'", "101102", "is read as 101102");
 }
 

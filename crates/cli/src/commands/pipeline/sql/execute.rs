@@ -95,7 +95,7 @@ impl Executor<'_> {
                 return Err(PipelineError::LeftOut(count).into());
             }
             _ if query.has_misread_field() && !results.has_reached_limit() => {
-                "the result may be wrong, because a field changed its type after the sample"
+                "the result may be wrong, because a field changed its type or form after the sample"
             }
             _ => return Ok(is_finished),
         };

@@ -100,9 +100,6 @@ pub fn sql(args: &SqlArgs, flags: &SettingsFlags) -> Result<ExitCode, CliError> 
         (_, Some(Emit::Final)) => Stdin::Finite,
         (_, Some(Emit::Changes)) => Stdin::Live,
     });
-    // Statements that are piped in are a script, wherever their results go.
-    let is_typed = args.query.is_some() || io::stdin().is_terminal();
-    let session = session.interactive(is_typed && io::stdout().is_terminal());
 
     if let (Some(query), Some(path)) = (&args.query, &args.save) {
         save(&session, query, path, output)?;
