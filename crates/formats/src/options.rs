@@ -132,6 +132,14 @@ pub struct DecodeOptions {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-role" = "shape"))]
     pub columns: Vec<String>,
+    /// The number of lines to skip at the start of each CSV file. Titles above a header usually need no option.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
+    pub skip_rows: Option<u32>,
+    /// The number of rows to skip below the header of each CSV file, such as rows of units.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-role" = "shape"))]
+    pub skip_rows_after_header: Option<u32>,
     /// The decimal separator of numbers in text, `.` or `,`. Setting it also allows thousands separators.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-role" = "shape"))]
@@ -167,6 +175,8 @@ impl Default for DecodeOptions {
             escape: None,
             records: None,
             columns: Vec::new(),
+            skip_rows: None,
+            skip_rows_after_header: None,
             decimal_separator: None,
             decimal_encoding: None,
             null_values: Vec::new(),

@@ -135,6 +135,8 @@ fn all_files_of_a_folder_count() {
         ("logs/notes.txt", "none\n"),
         ("mixed/a.csv", "k;n\na;0,5\n"),
         ("mixed/b.csv", "k,n\na,1.250\n"),
+        ("units/a.csv", "t,n\ns,V\n1,2\n"),
+        ("units/b.csv", "t,n\n3,4\n"),
         ("coded/b.csv", "k,n\né,1\n"),
     ]);
     (10..22).for_each(|day| folder.write(&format!("days/{day}.csv"), "k,n\na,4\n"));
@@ -146,6 +148,7 @@ fn all_files_of_a_folder_count() {
     check(&folder, "SELECT max(n), sum(extra) FROM 'days/'", "30,1");
     assert!(check(&folder, "SELECT sum(n) FROM 'logs/'", "7").contains("notes.txt"));
     refuse(&folder, "SELECT sum(n) FROM 'mixed/'", "ambiguous numbers");
+    refuse(&folder, "SELECT sum(n) FROM 'units/'", "set `skip_rows_after_header` to 1");
     let (_, error) = output(&mut sql(&folder, "-o csv", "SELECT k FROM 'coded/'"), 1);
     assert!(error.contains("coded/a.csv:2") && error.contains("set `encoding`"), "{error}");
 }
@@ -164,6 +167,7 @@ fn the_names_of_partitions_are_columns() {
 #[test]
 fn a_query_sets_the_options_of_a_file() {
     let folder = folder(&[("a.txt", "1:2\n03/04/2025:7\n"), ("b.json", r#"{"ok":1,"rows":[{"n":"4"},{"n":"x"}]}"#)]);
+    folder.write("d.csv", "Stock,north\nk,n\nname,count\na,1\n");
     fs::write(folder.path("c.csv"), b"\xe8\xec\xff\tn\n\xff\t1,5\n").unwrap();
 
     for (call, expected) in [
@@ -176,12 +180,15 @@ fn a_query_sets_the_options_of_a_file() {
         ("read_csv('c.csv', header => false, encoding => 'cp1251') LIMIT 1", "имя,n"),
         ("read_json('b.json', records => 'rows', null_values => 'x', types => {n: int}) WHERE n > 3", "4"),
         ("read_lines('a.txt') LIMIT 1", "1:2"),
+        ("read_csv('d.csv', skip => 1, skip_rows_after_header => 1)", "a,1"),
     ] {
         check(&folder, &format!("SELECT * FROM {call}"), expected);
     }
     for (options, cause) in [
         ("heading => true", "unknown option"),
         ("delimiter => '::'", "one character"),
+        ("skip_rows => 'all'", "a number of rows"),
+        ("skip_rows => 9", "no rows after"),
         ("encoding => 'klingon'", "unknown encoding"),
         ("types => {'nope': 'int'}", "unknown column"),
         ("types => {'a': 'money'}", "unknown type"),

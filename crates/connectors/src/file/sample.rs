@@ -88,6 +88,17 @@ pub fn survey(path: &str, hints: &Hints, proceed: &dyn Fn(u64) -> bool) -> Resul
     }
 
     let mut sample = survey.sample().map_err(|error| error.to_string())?;
+    // The other files may have data in those rows.
+    if let Some(rows) = sample.options.skip_rows_after_header
+        && hints.options.skip_rows_after_header.is_none()
+        && files.len() > 1
+    {
+        return Err(format!(
+            "{model} seems to have units below its header; set `skip_rows_after_header` to {rows} if all files have \
+             them, or to 0 to read them as data"
+        ));
+    }
+
     sample.is_complete = is_complete;
     sample.disorder.take_if(|_| files.len() > 1);
     sample.notes.extend(notes);

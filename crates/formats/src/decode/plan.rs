@@ -35,6 +35,8 @@ pub(crate) struct Plan {
     pub paths: Vec<Vec<String>>,
     /// The `columns` option.
     pub columns: Vec<String>,
+    pub skip_rows: u32,
+    pub skip_rows_after_header: u32,
     pub presence: Presence,
     /// The fields seen in all messages.
     pub(super) messages: Coverage,
@@ -93,8 +95,7 @@ impl Plan {
         let delimiter = valid(options::delimiter(options.delimiter, format), &mut errors).flatten();
         let quoting = valid(Quoting::new(options), &mut errors).unwrap_or_default();
         let records = valid(records(options.records.as_deref(), format), &mut errors).unwrap_or_default();
-        let zone = options.timezone.as_deref().map(time::zone).transpose();
-        let zone = valid(zone.map_err(|reason| FormatError::new("timezone", reason)), &mut errors).flatten();
+        let zone = valid(zone(options), &mut errors).flatten();
         let encoding = valid(options.encoding.as_deref().map(encoding).transpose(), &mut errors).flatten();
         let schemas = valid(schema::open(options, source.registry, source.has_messages), &mut errors).flatten();
         let pattern = valid(Pattern::new(options, &fields), &mut errors).flatten();
@@ -116,17 +117,14 @@ impl Plan {
                 || converters[*field].required
                 || pushdown.used.as_ref().is_none_or(|it| it.contains(field))
         };
-        let used_of = |data_type| -> Vec<usize> {
-            (0..paths.len()).filter(|field| is_used(field) && converters[*field].data_type == data_type).collect()
-        };
+        let used_of = |data_type| Vec::from_iter(of_type(&converters, data_type).filter(is_used));
         let local_times =
             zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
         // The times of rows that the filter drops are part of the input's order too.
         let is_early =
             |field: &usize| is_tested(field) || local_times.as_ref().is_some_and(|it| it.fields.contains(field));
         let may_be_skipped = |field: &usize| !is_early(field) && (pushdown.filter.is_some() || !is_used(field));
-        let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
-        let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
+        let skipped_text = of_type(&converters, DataType::Text).filter(may_be_skipped).collect();
         let (folders, in_records) = by_origin(&fields, is_used);
         let (early, late) = in_records.into_iter().partition(is_early);
         let presence = presence(&fields, &paths, source);
@@ -141,6 +139,8 @@ impl Plan {
             max_record_size: options.max_record_size.0 as usize,
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
+            skip_rows: options.skip_rows.unwrap_or(0),
+            skip_rows_after_header: options.skip_rows_after_header.unwrap_or(0),
             watched_slots: presence.watched().flat_map(|field| &slots[field]).copied().collect(),
             presence,
             messages: Coverage::of_messages(),
@@ -191,6 +191,10 @@ impl Plan {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn of_type(converters: &[Converter], data_type: DataType) -> impl Iterator<Item = usize> {
+    (0..converters.len()).filter(move |field| converters[*field].data_type == data_type)
 }
 
 fn has_parts(converter: &Converter) -> bool {
@@ -317,6 +321,10 @@ fn records(path: Option<&str>, format: Format) -> Result<Vec<String>, FormatErro
     json::parse_path(path).ok_or_else(invalid)
 }
 
+fn zone(options: &DecodeOptions) -> Result<Option<TimeZone>, FormatError> {
+    options.timezone.as_deref().map(time::zone).transpose().map_err(|reason| FormatError::new("timezone", reason))
+}
+
 pub(crate) fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {
     let label = if label.eq_ignore_ascii_case("latin-1") { "latin1" } else { label };
     Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
@@ -352,6 +360,10 @@ fn check(options: &DecodeOptions, source: SourceOptions<'_>, fields: &Fields) ->
     let has_folders = !(source.has_messages || format.is_debezium() || matches!(format, Format::Text | Format::Bytes));
     let only_files = "`folder` applies only to files of JSON, CSV, logs, Avro or Parquet; remove it";
     require(has_folders || fields.iter().all(|(_, field)| field.folder.is_none()), "fields", only_files);
+    for (key, rows) in [("skip_rows", options.skip_rows), ("skip_rows_after_header", options.skip_rows_after_header)] {
+        let is_csv_file = format == Format::Csv && !source.has_messages;
+        require(rows.is_none() || is_csv_file, key, &format!("`{key}` applies only to CSV files; remove it"));
+    }
     errors.extend((format == Format::Parquet).then(options::no_parquet));
     if format != Format::Csv && !options.columns.is_empty() {
         errors.push(options::csv_only("columns"));

@@ -24,6 +24,8 @@ impl Decoder {
             options.quote.as_ref().map(|_| options::csv_only("quote")),
             options.escape.map(|_| options::csv_only("escape")),
             options.columns.first().map(|_| options::csv_only("columns")),
+            options.skip_rows.map(|_| options::csv_only("skip_rows")),
+            options.skip_rows_after_header.map(|_| options::csv_only("skip_rows_after_header")),
             options.encoding.as_ref().map(|_| no_encoding()),
         ];
         let errors: Vec<_> = errors.into_iter().flatten().collect();

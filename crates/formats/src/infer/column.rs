@@ -277,7 +277,14 @@ impl Choice<'_> {
         let digits = Kind::of_digits(self.name);
         if let Some(word) = column.find(|class| matches!(class, Class::Word | Class::Lookalike(_) | Class::PaddedClock))
         {
-            let help = "to read it as null, list it in `null_values` and set the type";
+            let is_first = column.examples.first().is_some_and(|(_, text)| text == word);
+            let is_cell = column.number(|it| matches!(it.context, Context::Cell | Context::SemicolonCell)).is_some();
+            let help = if is_first && is_cell {
+                "to read it as null, list it in `null_values` and set the type; to skip rows of units, set \
+                 `skip_rows_after_header`"
+            } else {
+                "to read it as null, list it in `null_values` and set the type"
+            };
             self.note(Kind::Text, "is text because of", word, help);
         } else if let Some(date) = column.find(|class| matches!(class, Class::LocalDate(_))) {
             let help = "it is text unless you set its type and `format`, or `date_format` in a query";

@@ -12,7 +12,8 @@ use super::sample::Sample;
 use super::{json, log, table};
 use crate::decode::plan;
 use crate::read::input::Input;
-use crate::read::layout::MAX_HEAD;
+use crate::read::layout::{self, MAX_HEAD};
+use crate::read::scan::{Framing, Scanner};
 use crate::{DecodeOptions, Decoder, FieldType, Fields, Format, Output as _, Pushdown, ReadError, Reader, Step};
 
 /// The start of a decompressed input.
@@ -73,7 +74,11 @@ impl Head {
 
         let implied = hints.options.format.or(Format::of_path(self.name.as_ref()).filter(|_| !self.has_messages));
         let may_be_json = !matches!(implied, Some(Format::Csv | Format::Text));
-        if may_be_json && json::recognize(&text, self.is_whole, !self.has_messages, &mut sample) {
+        let document = &text[layout::comments(text.as_bytes()).len()..];
+        if may_be_json && layout::has_preamble(document.as_bytes()) == Some(true) {
+            return Err(fail(layout::PREAMBLE));
+        }
+        if may_be_json && json::recognize(document, self.is_whole, !self.has_messages, &mut sample) {
             return Ok((sample, Vec::new()));
         }
         if implied == Some(Format::Json) {
@@ -84,7 +89,17 @@ impl Head {
         }
 
         if implied != Some(Format::Text) {
-            let input = table::Text { text: &text, end: self.is_whole, path: self.name.as_ref(), hints };
+            let mut lines = Scanner::new(Framing::Lines, 0, 1);
+            let skipped = hints.options.skip_rows.unwrap_or(0);
+            if !(0..skipped).all(|_| lines.next(text.as_bytes(), true).is_some())
+                || text[lines.start..].trim().is_empty()
+            {
+                return Err(fail("the sample has no rows after those that `skip_rows` skips; lower it"));
+            }
+
+            let path = self.name.as_ref();
+            let input =
+                table::Text { text: &text[lines.start..], line: lines.start_line, end: self.is_whole, path, hints };
             if let Some(names) = input.layout(implied.is_some(), &mut sample.options, &mut sample.notes)? {
                 let is_replaced = matches!(text, Cow::Owned(_));
                 if is_replaced && names.iter().any(|name| name.contains(char::REPLACEMENT_CHARACTER)) {

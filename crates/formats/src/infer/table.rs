@@ -18,6 +18,10 @@ use crate::{DecodeOptions, Format, FormatError};
 
 /// The labels with which a spreadsheet's last row sums up the others.
 const TOTAL_LABELS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
+/// The most rows of units that are recognized below a header.
+const MAX_UNIT_ROWS: usize = 3;
+/// The most rows above a header that are recognized as a summary.
+const MAX_SUMMARY_ROWS: usize = 20;
 
 /// A record that is not blank.
 struct Row {
@@ -34,6 +38,14 @@ struct Row {
 impl Row {
     fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+
+    /// Returns `true` if the row was split only between digits, and has another delimiter.
+    fn is_split_at_decimal_commas(&self) -> bool {
+        let is_digit = |c: char| c.is_ascii_digit();
+        let has_delimiter = |cell: &String| cell.bytes().any(|byte| DELIMITERS.contains(&byte));
+        self.cells.windows(2).all(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit))
+            && self.cells.iter().any(has_delimiter)
     }
 
     /// Returns the number of cells, without empty ones at the end.
@@ -179,8 +191,58 @@ impl Table {
         (0..self.width).any(|column| self.regular(0).all(|row| is_number(&row.cells[column])))
     }
 
-    /// Returns the index of the first row below any titles and comments.
+    /// Returns the number of rows of units below the header at `row`. Such a row has only words, and only above columns
+    /// of numbers and times.
+    fn unit_rows(&self, row: usize) -> usize {
+        // A count has the unit `[1]`.
+        let is_value =
+            |cell: &str| Class::of(cell, Context::Cell) != Class::Word || (is_symbolic(cell) && !cell.starts_with('['));
+        let is_blank = |cell: &str| cell.is_empty() || is_null_marker(cell);
+        let has_only_words = |other: &&Row| {
+            other.cells.len() == self.width
+                && other.cells.iter().all(|cell| is_blank(cell) || !is_value(cell))
+                && !other.cells.iter().all(|cell| is_blank(cell))
+        };
+
+        let header = &self.rows[row];
+        let count = self.rows[row + 1..].iter().take_while(has_only_words).count();
+        let units = &self.rows[row + 1..=row + count];
+        if !has_only_words(&header) || count > MAX_UNIT_ROWS || units.iter().any(|other| other.cells == header.cells) {
+            return 0;
+        }
+
+        let has_values = |column: usize| {
+            let mut cells = self.below(row + count, column).filter(|cell| !is_null_marker(cell)).peekable();
+            cells.peek().is_some() && cells.all(is_value)
+        };
+        let is_measured = Vec::from_iter((0..self.width).map(has_values));
+        let fits = |other: &Row| {
+            other.cells.iter().zip(&is_measured).all(|(cell, is_measured)| *is_measured || is_blank(cell))
+        };
+
+        let is_measurement = is_measured.iter().filter(|it| **it).count() > 1;
+        if is_measurement && units.iter().all(fits) { count } else { 0 }
+    }
+
+    /// Returns the index of the first row below any titles, comments and summary.
     fn first_row(&self) -> usize {
+        let first = self.first_full_row();
+        let is_named = |row: usize| self.is_header(row) == Some(true) || self.unit_rows(row) > 0;
+        if first >= self.rows.len() || is_named(first) {
+            return first;
+        }
+
+        // A summary such as `Balance;90,00` can have as many cells as the table, which then follows a break.
+        let starts_table = |&row: &usize| {
+            let above = &self.rows[row - 1];
+            let is_break = above.cells.len() == 1 || (above.is_before_blank && !self.rows[row].is_before_blank);
+            self.width > 1 && is_break && self.rows[row].cells.len() == self.width && is_named(row)
+        };
+        (first + 1..self.rows.len().min(MAX_SUMMARY_ROWS)).find(starts_table).unwrap_or(first)
+    }
+
+    /// Returns the index of the first row below any titles and comments.
+    fn first_full_row(&self) -> usize {
         let used = self.regular(0).map(Row::extent).max().unwrap_or(0);
         let most = self.regular(0).map(Row::filled).max().unwrap_or(0);
         let is_full = |&row: &usize| self.rows[row].cells.len() >= used && self.rows[row].filled() * 2 > most;
@@ -191,6 +253,7 @@ impl Table {
             let stands_apart = row.cells.len() != self.width || (row.is_before_blank && !next_row.is_before_blank);
             let is_title = match self.is_header(next) {
                 Some(true) => row.is_comment || stands_apart,
+                None if self.unit_rows(next) > 0 => row.is_comment || stands_apart,
                 None => row.cells[0].starts_with("# ") || row.cells[0].starts_with("//"),
                 Some(false) => row.is_comment && next_row.is_comment,
             };
@@ -212,6 +275,8 @@ fn is_symbolic(cell: &str) -> bool {
 /// Text that may be a table.
 pub(super) struct Text<'a> {
     pub text: &'a str,
+    /// The number of the text's first line.
+    pub line: u64,
     /// Whether the text is the whole input.
     pub end: bool,
     pub path: &'a Path,
@@ -233,11 +298,17 @@ impl Text<'_> {
         let is_decimal =
             |around: &[u8]| around[1] != b',' || (around[0].is_ascii_digit() && around[2].is_ascii_digit());
         let has_only_decimal_commas = self.text.as_bytes().windows(3).all(is_decimal);
-        let tables = DELIMITERS.into_iter().rev().map(|it| self.split(quoting.with_delimiter(it)));
-        Ok(tables.max_by_key(|table| {
+        let tables = DELIMITERS.map(|it| self.split(quoting.with_delimiter(it)));
+        let has_other_header = tables.iter().filter(|table| table.dialect.delimiter != b',').any(|table| {
+            let first = table.first_row();
+            table.rows.get(first).is_some_and(|row| row.cells.len() > 1 && table.is_header(first) == Some(true))
+        });
+
+        Ok(tables.into_iter().rev().max_by_key(|table| {
             let delimiter = table.dialect.delimiter;
             let is_implied = delimiter == b'\t' && is_tsv(self.path);
-            let rows = table.regular(0).count();
+            let is_chance = |row: &Row| delimiter == b',' && has_other_header && row.is_split_at_decimal_commas();
+            let rows = table.regular(0).filter(|row| !is_chance(row)).count();
             (table.width > 1, is_implied, rows, !(delimiter == b',' && has_only_decimal_commas), table.width)
         }))
     }
@@ -300,7 +371,8 @@ impl Text<'_> {
         let Some(row) = table.rows.get(first) else { return Ok(None) };
 
         let given = self.hints.header.or((!chosen.columns.is_empty()).then_some(false));
-        let verdict = given.or_else(|| table.is_header(first));
+        let units = if given == Some(false) { 0 } else { table.unit_rows(first) };
+        let verdict = given.or_else(|| if units > 0 { Some(true) } else { table.is_header(first) });
         let has_header = verdict != Some(false);
         let count = table.regular(0).count();
         let is_regular =
@@ -326,14 +398,27 @@ impl Text<'_> {
             }
             let delimiter = char::from(table.dialect.delimiter);
             options.delimiter = options.delimiter.or((delimiter != ',').then_some(delimiter));
-            let help = "name the columns in `columns`, or set `header` in a query";
+            let help = "name the columns in `columns`, skip titles with `skip_rows`, or set `header` in a query";
             notes.extend(given.is_none().then(|| format!("the first line is not a header; {help}")));
             return Ok(Some(options.columns.clone()));
         }
 
-        let taken = format!("line {} is taken as the header", row.line);
+        let line = |row: &Row| row.line + self.line - 1;
+        if units > 0 && options.skip_rows_after_header.is_none() {
+            options.skip_rows_after_header = Some(units as u32);
+            let lines =
+                Vec::from_iter(table.rows[first + 1..=first + units].iter().map(|row| format!("line {}", line(row))));
+            let help = "to read them as data, set `skip_rows_after_header` to 0";
+            notes.push(format!("the words below the header, on {}, are skipped as units; {help}", lines.join(" and ")));
+        }
+
+        let taken = format!("line {} is taken as the header", line(row));
         notes.extend((first > 0).then(|| format!("{taken}, and the lines above it are skipped")));
-        notes.extend(verdict.is_none().then(|| format!("{taken}; if it is data, set `columns`")));
+        notes.extend(
+            verdict
+                .is_none()
+                .then(|| format!("{taken}; if it is data, set `columns`; if it is a title, set `skip_rows`")),
+        );
         let used = table.regular(first + 1).map(Row::extent).max().unwrap_or(0);
         Ok(Some(row.cells.iter().take(used.max(row.extent())).cloned().collect()))
     }

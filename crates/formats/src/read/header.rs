@@ -55,23 +55,24 @@ pub(crate) fn is_comment(line: &str) -> bool {
     (first.starts_with('#') && first != "#") || first.starts_with("//") || first.contains(": ")
 }
 
-/// Finds the header of the input `name`, whose text starts at `start`. Returns `None` if more bytes are needed.
+/// Finds the header of the input `name`, whose text starts at `start`, on line `line`. Returns `None` if more bytes are needed.
 ///
 /// `end` is set if `head` is the whole input, and `is_full` if no more bytes may be buffered.
 pub(super) fn find(
     plan: &Plan,
     name: &str,
     head: &[u8],
-    start: usize,
+    (start, line): (usize, u64),
     end: bool,
     is_full: bool,
 ) -> Result<Option<Candidate>, String> {
     let mut delimiters = plan.delimiter.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
     delimiters.sort_by_key(|&delimiter| !(delimiter == b'\t' && is_tsv(name.as_ref())));
-    let lines = memchr::memchr2_iter(b'\n', b'\r', head).take(2 * HEADER_LINES + 1).count();
+    let lines = memchr::memchr2_iter(b'\n', b'\r', &head[start..]).take(2 * HEADER_LINES + 1).count();
     let last_chance = end || is_full || lines > 2 * HEADER_LINES;
     let found = if plan.columns.is_empty() {
-        let candidates = delimiters.iter().rev().filter_map(|&delimiter| candidate(plan, head, start, end, delimiter));
+        let candidates =
+            delimiters.iter().rev().filter_map(|&delimiter| candidate(plan, head, (start, line), end, delimiter));
         match candidates.max_by_key(|it| (it.header.named.len(), !is_comment(&it.header.line), it.header.width)) {
             None if last_chance => return Err(no_header(plan, &head[start..])),
             best => best.filter(|it| last_chance || it.confirmed || it.is_final()),
@@ -80,7 +81,7 @@ pub(super) fn find(
         from_columns(plan, &head[start..], last_chance, &delimiters).map(|header| Candidate {
             header,
             start,
-            line: 1,
+            line,
             header_line: 0,
             rows_above: 0,
             has_successor: false,
@@ -127,9 +128,9 @@ fn from_columns(plan: &Plan, text: &[u8], last_chance: bool, delimiters: &[u8]) 
 }
 
 /// Returns the most likely header under one delimiter.
-fn candidate(plan: &Plan, head: &[u8], start: usize, end: bool, delimiter: u8) -> Option<Candidate> {
+fn candidate(plan: &Plan, head: &[u8], (start, line): (usize, u64), end: bool, delimiter: u8) -> Option<Candidate> {
     let dialect = plan.quoting.with_delimiter(delimiter);
-    let (mut scanner, mut splitter) = (Scanner::new(Framing::Csv(dialect, None), start, 1), Splitter::default());
+    let (mut scanner, mut splitter) = (Scanner::new(Framing::Csv(dialect, None), start, line), Splitter::default());
     let mut best: Option<Candidate> = None;
     // The width of each line since the last blank line or comment.
     let mut widths: Vec<usize> = Vec::new();

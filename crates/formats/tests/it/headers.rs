@@ -93,3 +93,18 @@ fn a_path_with_a_number_selects_a_repeated_or_unnamed_column() {
         ["1,3,2,4"]
     );
 }
+
+#[test]
+fn rows_above_and_below_the_header_can_be_skipped() {
+    let options = json!({
+        "format": "csv", "skip_rows": 2, "skip_rows_after_header": 2, "fields": { "a": "int", "b": "int" },
+    });
+
+    let batch = read(options.clone(), "a,b\r\n\"open\r\nb,a\r\n\"m\r\ns\",V\r\n\r\n0,0\r\n1,2\r\nx,3\r\n");
+    assert_eq!(rows(&batch), ["2,1"]);
+    assert_eq!(crate::support::positions(&batch), ["in:9"]);
+
+    for short in ["title\n", "1\n2\na,b\nV,V\n"] {
+        assert_eq!(read(options.clone(), short).records(), 0);
+    }
+}

@@ -325,8 +325,54 @@ fn a_stray_nul_does_not_make_a_sample_binary() {
 }
 
 #[test]
-fn a_comment_before_a_json_document_is_named() {
-    let mut decoder = crate::support::decoder(serde_json::json!({ "fields": { "id": "int" } }));
-    let error = read_in_pieces(&mut decoder, b"// export\n[\n {\n  \"id\": 1\n }\n]\n", usize::MAX).unwrap_err();
-    assert!(error.to_string().contains("starts with a comment"), "{error}");
+fn comment_lines_above_json_are_skipped() {
+    for document in ["[\n {\n  \"id\": 1\n }\n]\n", "[{\"id\":1}]", "{\"id\":1}\n", "{\"data\":[{\"id\":1}]}"] {
+        let (names, rows, _) = result("a.json", format!("// saved on Monday\n\n# by Ida\n/* v2 */\n{document}"));
+        assert_eq!((names.as_str(), rows), ("id", vec!["1".to_owned()]), "{document}");
+    }
+
+    let options = serde_json::json!({ "fields": { "id": "int" } });
+    let batch = crate::support::read(options.clone(), "// saved\n[{\"id\":1},\n{\"id\":\"x\"}]\n");
+    assert_eq!((batch.len(), crate::support::positions(&batch)), (1, vec!["in:3"]));
+
+    let fenced = b"```json\n[{\"id\": 1}]\n```\n";
+    let unread = read_in_pieces(&mut crate::support::decoder(options), fenced, usize::MAX).unwrap_err();
+    for error in [unread, infer_stream(&fenced[..], "a.json").unwrap_err()] {
+        assert!(error.to_string().contains("Markdown fence"), "{error}");
+    }
+}
+
+#[test]
+fn a_large_wrapped_array_may_have_a_record_on_each_line() {
+    let items = Vec::from_iter((0..2_500).map(|n| format!("{{\"n\":{n},\"t\":\"{}\"}}", "x".repeat(480))));
+
+    for opening in ["{\"features\":[\n", "{\"features\":[", "{\"type\":\"all\",\n\"features\":[\n"] {
+        let (names, rows, _) = result("a.json", format!("{opening}{}\n]}}\n", items.join(",\n")));
+        assert_eq!((names.as_str(), rows.len()), ("n,t", 2_500), "{opening}");
+    }
+}
+
+#[test]
+fn a_summary_above_a_table_decides_neither_the_delimiter_nor_the_header() {
+    let summary = "Owner;A. Person\nBalance;90,00;EUR\nPending payments are left out, as always.\n";
+
+    for gap in ["", "\n"] {
+        let narrow = format!("{summary}{gap}what;amount\ntea;-1,50\njam;2,25\n");
+        check(narrow, "what,amount", &["'tea',-1.5", "'jam',2.25"], "lines above it are skipped");
+
+        let wide = format!("{summary}{gap}n;what;amount\n1;tea;-1,50\n2;jam;2,25\n");
+        check(wide, "n,what,amount", &["1,'tea',-1.5", "2,'jam',2.25"], "lines above it are skipped");
+    }
+    check("n,tags\n1,2;3\n4,5;6\n", "n,tags", &["1,'2;3'", "4,'5;6'"], "");
+}
+
+#[test]
+fn rows_of_units_are_skipped() {
+    for title in ["Logger 7\n", "Logger,7,north,v2\n", "Logger 7,,\n"] {
+        let text = format!("{title}time,n,volts\ns,[1],V\nraw,count,m/s2\n0.5,1,3.3\n1.5,2,3.1\n");
+        check(text, "time,n,volts", &["0.5,1,3.3", "1.5,2,3.1"], "on line 3 and line 4, are skipped as units");
+    }
+
+    let rows = ["'Ida','absent','sick'", "'Jo','1','2'", "'Al','3','4'"];
+    check("who,a,b\nIda,absent,sick\nJo,1,2\nAl,3,4\n", "who,a,b", &rows, "set `skip_rows_after_header`");
 }

@@ -7,7 +7,8 @@ use squall_sql::sqlparser::tokenizer::Token;
 use super::tokens::{Mistake, Parser, Tokens};
 use crate::problem::Span;
 
-const CSV_OPTIONS: [&str; 5] = ["header", "columns", "delimiter", "quote", "escape"];
+const CSV_OPTIONS: [&str; 7] =
+    ["header", "columns", "delimiter", "quote", "escape", "skip_rows", "skip_rows_after_header"];
 const TEXT_OPTIONS: [&str; 3] = ["encoding", "decimal_separator", "date_format"];
 const COMMON_OPTIONS: [&str; 3] = ["types", "null_values", "timezone"];
 
@@ -46,6 +47,15 @@ impl Parser<'_> {
         if self.eat(&Token::LBracket) { self.items(&Token::RBracket, Self::text) } else { Ok(vec![self.text()?]) }
     }
 
+    fn count(&mut self) -> Result<u32, Mistake> {
+        let count = match self.tokens.token(self.at) {
+            Token::Number(digits, _) => digits.parse().ok(),
+            _ => None,
+        };
+        self.at += 1;
+        count.ok_or_else(|| self.mistake("expected a number of rows; write it like 2"))
+    }
+
     fn types(&mut self) -> Result<Vec<(String, FieldType)>, Mistake> {
         if !self.eat(&Token::LBrace) {
             return Err(self.tokens.mistake(self.at, "expected names and types; write them like {'zip': 'text'}"));
@@ -81,6 +91,7 @@ impl Parser<'_> {
         let name = match written.as_str() {
             "delim" | "sep" => "delimiter",
             "names" => "columns",
+            "skip" => "skip_rows",
             "nullstr" => "null_values",
             "dateformat" => "date_format",
             name => name,
@@ -112,6 +123,8 @@ impl Parser<'_> {
             "escape" => options.escape = Some(self.character()?),
             "encoding" => options.encoding = Some(self.text()?),
             "decimal_separator" => options.decimal_separator = Some(self.character()?),
+            "skip_rows" => options.skip_rows = Some(self.count()?),
+            "skip_rows_after_header" => options.skip_rows_after_header = Some(self.count()?),
             "records" => options.records = Some(self.text()?),
             "null_values" => options.null_values = self.texts()?,
             _ => options.timezone = Some(self.text()?),
