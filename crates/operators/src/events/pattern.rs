@@ -36,13 +36,13 @@ pub struct PatternOptions {
     /// Whether a row can be part of several matches.
     #[serde(default)]
     pub overlap: bool,
-    /// The most partial matches of one key, up to 10,000. Beyond it, the oldest is dropped and counted as `evicted`.
+    /// The most partial matches of one key, up to 10,000. Beyond it, the oldest becomes a rejected row.
     #[serde(default = "default_max_partial")]
     pub max_partial: usize,
 }
 
 const fn default_max_partial() -> usize {
-    100
+    MAX_PARTIAL
 }
 
 /// One step of a pattern.
@@ -241,6 +241,22 @@ impl Pattern {
             state.partials.retain(|it| it.rows.iter().all(|row| done.rows.binary_search(row).is_err()));
         }
     }
+
+    /// Removes the oldest partial matches beyond the limit, and rejects the row of each one's first step.
+    fn evict(&self, state: &mut State, step: &mut Step<'_>) {
+        let excess = state.partials.len().saturating_sub(self.max_partial);
+        *step.count += excess as u64;
+
+        for mut evicted in state.partials.drain(..excess) {
+            let reason = format!(
+                "the partial match of this row was evicted, because its key has more than {}; add a column to `key`, \
+                 or shorten `within`",
+                self.max_partial
+            );
+            evicted.values.truncate(self.width);
+            step.rejected.push((evicted.values, reason));
+        }
+    }
 }
 
 impl Partial {
@@ -283,9 +299,7 @@ impl Logic for Pattern {
         while let Some(index) = state.partials.iter().position(|it| !self.ends_with_absence() && self.is_full(it)) {
             self.complete(state, index, time, step);
         }
-        let excess = state.partials.len().saturating_sub(self.max_partial);
-        state.partials.drain(..excess);
-        *step.count += excess as u64;
+        self.evict(state, step);
         Ok(())
     }
 

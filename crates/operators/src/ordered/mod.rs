@@ -144,6 +144,8 @@ pub(crate) struct Step<'a> {
     /// A buffer for the logic's own use.
     pub scratch: &'a mut Vec<Value>,
     pub count: &'a mut u64,
+    /// Earlier input rows that the logic has given up, each with the reason.
+    pub rejected: &'a mut Vec<(Vec<Value>, String)>,
 }
 
 /// Compiles a logic. `layout` describes the meaning of its state: an update that changes it is refused.
@@ -270,7 +272,14 @@ struct Task {
 
 impl Task {
     fn step<'a>(&'a mut self, key: &'a [Value]) -> Step<'a> {
-        Step { name: &self.name, key, output: &mut self.output, scratch: &mut self.scratch, count: &mut self.count }
+        Step {
+            name: &self.name,
+            key,
+            output: &mut self.output,
+            scratch: &mut self.scratch,
+            count: &mut self.count,
+            rejected: &mut self.rejected,
+        }
     }
 
     fn fixed_at(&self, deadline: i64) -> Option<Fixed> {

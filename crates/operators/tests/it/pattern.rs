@@ -10,7 +10,7 @@ use squall::Value;
 use squall::testing::{Completed, Mock};
 use squall_operators::{PatternOptions, PatternStep};
 
-use crate::common::{Pipeline, event, options, refusal, rows, second};
+use crate::common::{Pipeline, event, options, refusal, rejected, rows, second};
 
 /// Runs a pattern over the columns `k`, `n` and `at`.
 fn run(pattern: &PatternOptions, input: Mock) -> Completed {
@@ -28,12 +28,29 @@ fn an_order_without_its_payment_matches_when_the_time_is_up() {
 }
 
 #[test]
-fn the_oldest_partial_matches_are_evicted_and_counted() {
+fn the_oldest_partial_matches_are_evicted_as_rejected_rows() {
     let steps = json!([{ "name": "a", "when": "n > 0" }, { "name": "b", "when": "n = 0" }]);
     let pattern = options(json!({ "key": ["k"], "steps": steps, "within": "1h", "overlap": true, "max_partial": 2 }));
     let done = run(&pattern, Mock::rows([1, 2, 3, 4, 5, 0].into_iter().zip(0..).map(|(n, at)| event("x", n, at))));
     assert_eq!(rows(&done, "q").iter().map(|row| row[3].as_i64()).collect::<Vec<_>>(), [Some(4), Some(5)]);
     assert_eq!(done.metrics().component("q").expect("q").user.counters["evicted"], 3);
+
+    let mut evicted = Vec::new();
+    for (record, reason) in rejected(&done) {
+        assert!(reason.contains("more than 2"), "{reason}");
+        evicted.push(record.parse::<serde_json::Value>().unwrap()["n"].clone());
+    }
+    assert_eq!(evicted, [1, 2, 3]);
+}
+
+#[test]
+fn a_key_keeps_many_partial_matches_by_default() {
+    let steps =
+        json!([{ "name": "placed", "when": "n > 0" }, { "name": "paid", "when": "n = -placed.n", "absent": true }]);
+    let pattern = options(json!({ "key": ["k"], "steps": steps, "within": "10m" }));
+
+    let done = run(&pattern, Mock::rows((1..=150).map(|n| event("x", n, n))));
+    assert_eq!(rows(&done, "q").len(), 150);
 }
 
 #[test]
