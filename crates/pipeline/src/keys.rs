@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use squall::{OnError, S3Store, View};
 use squall_sql::Revision;
 
@@ -382,14 +382,41 @@ pub(crate) struct ViewKeys {
 /// The keys of every table.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 pub(crate) struct TableKeys {
-    /// The interval at which the table is loaded again, such as `"5m"`. By default it is loaded once.
-    pub refresh: Option<Period>,
+    /// The interval at which the table is loaded again, such as `"5m"`, or `"never"`. Defaults to `"1m"` for a database
+    /// table, and to `"never"` for a file or in Flink's dialect.
+    pub refresh: Option<Refresh>,
     /// Declares that `path` names the same file on every worker.
     #[serde(default)]
     pub shared: bool,
     /// As for a source.
     #[serde(default)]
     pub flink_types: BTreeMap<String, String>,
+}
+
+impl TableKeys {
+    /// Returns the interval that the file sets.
+    pub fn refresh_interval(&self) -> Option<Duration> {
+        self.refresh?.0
+    }
+}
+
+/// The interval between the loads of a table, or `None` for `"never"`.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct Refresh(
+    #[serde(deserialize_with = "interval_or_never")]
+    #[schemars(with = "String")]
+    Option<Duration>,
+);
+
+fn interval_or_never<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    if text == "never" {
+        return Ok(None);
+    }
+
+    let interval = squall::duration::parse(&text);
+    interval.map(Some).map_err(|_| serde::de::Error::custom(r#"`refresh` must be a duration such as "5m", or "never""#))
 }
 
 /// A complete result, which clients read from the pipeline's checkpoints.

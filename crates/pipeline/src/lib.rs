@@ -9,6 +9,7 @@ mod adhoc;
 mod backtest;
 mod build;
 mod check;
+mod choices;
 pub mod codes;
 mod connectors;
 mod deploy;

@@ -8,6 +8,7 @@ mod comparison;
 mod facts;
 mod initial;
 mod names;
+mod open_choices;
 mod overwrite;
 mod plan;
 mod positions;
@@ -26,6 +27,7 @@ use self::comparison::Comparison;
 pub use self::facts::{Facts, History, Initial, Position, Repeat, Replay, Start};
 use self::initial::{Effects, NEW_START};
 pub use self::names::Assignment;
+pub use self::open_choices::{ChoiceKind, OpenChoice, OpenChoices};
 pub use self::overwrite::{HeldBack, Overwrite, held_after_restore, may_overwrite, overwritten_after_kill};
 use self::plan::MAX_PLAN_SIZE;
 pub use self::plan::{Node, Output, PLAN, Plan, Role, SAVEPOINT_PLAN_FILE};
@@ -86,6 +88,10 @@ pub struct Review {
 /// Fails if the edit would leave a target wrong, or if a name in it is unknown or ambiguous.
 pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, UnsafeEdit> {
     check_size(old, new)?;
+    if let Some(choice) = new.open_choices.first_since(&old.open_choices) {
+        return Err(UnsafeEdit::OpenChoice(Box::new(choice.clone())));
+    }
+
     let mut comparison = Comparison::by_definition(old, new, choices.reset)?;
 
     let mut modes = Modes::new();
@@ -241,6 +247,7 @@ impl Review {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.start_warnings.clone();
         warnings.extend(self.plan.outdated.iter().cloned());
+        warnings.extend(self.plan.open_choices.list.iter().map(OpenChoice::note));
 
         if self.rebuilds {
             let has_since = self.plan.rebuild.since.is_some();

@@ -2,6 +2,7 @@
 
 use squall_types::{Code, nearest};
 
+use super::open_choices::OpenChoice;
 use super::plan::MAX_PLAN_SIZE;
 use super::reset::ResetAdvice;
 
@@ -79,6 +80,9 @@ pub enum UnsafeEdit {
         /// The value of `renamed_from`.
         from: String,
     },
+    /// The edit needs a choice that the file does not make.
+    #[error("{}", .0.cause)]
+    OpenChoice(Box<OpenChoice>),
     /// A plan is too large to compare.
     #[error("a pipeline with more than {MAX_PLAN_SIZE} components and inputs cannot be edited")]
     TooLarge,
@@ -282,6 +286,7 @@ impl UnsafeEdit {
                      only the components after it"
                 )
             }
+            Self::OpenChoice(choice) => choice.next_step.clone(),
             Self::TooLarge => "split it into several pipelines".to_owned(),
             Self::UnknownRename { .. } => "correct or remove `renamed_from`".to_owned(),
             Self::UnknownReset { name, known } => match nearest(name, known.iter().map(String::as_str)) {

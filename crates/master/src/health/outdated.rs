@@ -1,7 +1,9 @@
-//! Names the results that an earlier revision of SQL computes.
+//! Names the behaviour of an earlier release that a pipeline keeps: its revision of SQL, and its open choices.
 //!
 //! These are notes and not issues, so that an upgrade does not turn a cluster amber.
 
+use serde::Deserialize as _;
+use squall_control::edit::{OpenChoice, OpenChoices};
 use squall_control::{Deployed, State};
 use squall_types::topology::settings::PLAN;
 
@@ -12,13 +14,23 @@ pub(crate) fn notes(state: &State, shows_text: bool) -> Vec<String> {
 
 fn notes_of(topology: &Deployed, shows_text: bool) -> Vec<String> {
     let name = topology.name();
-    let plan = topology.shape().checked().topology().config.get(PLAN.key());
-    let Some(warnings) = plan.and_then(|plan| plan["outdated"].as_array()) else { return Vec::new() };
+    let Some(plan) = topology.shape().checked().topology().config.get(PLAN.key()) else { return Vec::new() };
 
-    if !shows_text {
-        return vec![format!("{name} keeps the SQL rules of release 0.3 for its state; a rebuild corrects that")];
+    let outdated = Vec::<String>::deserialize(&plan["outdated"]).unwrap_or_default();
+    let choices = OpenChoices::deserialize(&plan["open_choices"]).unwrap_or_default().list;
+
+    if shows_text {
+        let warnings = outdated.into_iter().chain(choices.iter().map(OpenChoice::note));
+        return warnings.map(|warning| format!("{name}: {}", warning.replace(char::is_control, " "))).collect();
     }
 
-    let warnings = warnings.iter().filter_map(|warning| warning.as_str());
-    warnings.map(|warning| format!("{name}: {}", warning.replace(char::is_control, " "))).collect()
+    let mut notes = Vec::new();
+    if !outdated.is_empty() {
+        notes.push(format!("{name} keeps the SQL rules of release 0.3 for its state; a rebuild corrects that"));
+    }
+    if !choices.is_empty() {
+        notes
+            .push(format!("{name} keeps a default of an earlier release; `squall check` on its file names the choice"));
+    }
+    notes
 }

@@ -26,7 +26,8 @@ pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, pro
             }
             Kind::Query { query, .. } => {
                 for name in query.lowered().nodes.iter().flat_map(PhysicalNode::tables_joined_with_changes) {
-                    if let Some(table) = tables.iter().find(|table| table.id == name && table.keys.refresh.is_some()) {
+                    let is_refreshed = |table: &&Table| table.id == name && table.keys.refresh_interval().is_some();
+                    if let Some(table) = tables.iter().find(is_refreshed) {
                         let message = format!(
                             "`{}` is refreshed, so the removal of a row could match other rows than it did",
                             table.id

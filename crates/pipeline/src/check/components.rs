@@ -71,7 +71,7 @@ impl Checker<'_> {
         let columns = checked.or_else(|| Self::declared_columns(node))?;
         self.catalog.tables.insert(it.id().to_owned(), columns.clone());
         self.declare_flink_types(it, &keys.as_ref()?.flink_types, &columns);
-        if keys.as_ref()?.refresh.is_some_and(|every| every.0.as_secs() == 0) {
+        if keys.as_ref()?.refresh_interval().is_some_and(|every| every.as_secs() == 0) {
             self.reader.problems.at(&node.span_of(["refresh"]), "`refresh` must be at least 1s");
         }
         Some(Table { id: it.id().to_owned(), type_name: type_name?, connector: connector?, keys: keys?, columns })

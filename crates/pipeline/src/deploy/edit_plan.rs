@@ -25,6 +25,7 @@ impl Pipeline {
             nodes,
             sql_revision: self.effective_revision().number(),
             outdated: self.outdated(),
+            open_choices: self.open_choices(),
             has_facts: true,
             implies_results: !self.omits_results,
             options: Some(self.hash_of_options()),

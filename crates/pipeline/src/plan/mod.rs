@@ -6,6 +6,7 @@
 
 mod corrections;
 mod reading;
+mod refresh;
 mod retractions;
 
 use std::collections::BTreeMap;

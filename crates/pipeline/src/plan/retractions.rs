@@ -139,6 +139,6 @@ impl Retractions {
 /// Returns `true` if a node joins changes with a table that may differ when a row is removed.
 fn joins_refreshed(pipeline: &Pipeline, node: &PhysicalNode) -> bool {
     let is_refreshed =
-        |name: &str| pipeline.tables.iter().any(|table| table.id == name && table.keys.refresh.is_some());
+        |name: &str| pipeline.tables.iter().any(|table| table.id == name && table.keys.refresh_interval().is_some());
     node.tables_joined_with_changes().any(is_refreshed)
 }

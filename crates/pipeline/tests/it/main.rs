@@ -8,6 +8,7 @@ mod backtest;
 mod change_rows;
 mod changes;
 mod check;
+mod choices;
 mod clock;
 mod deploy;
 mod docs;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::store::Store;
-use squall_control::edit::{self, Choices, Obstacle, Plan, Review};
+use squall_control::edit::{self, Choices, Obstacle, OpenChoice, Plan, Review};
 use squall_runtime::checkpoint::format::{Head, Manifest};
 use squall_types::topology::{CheckpointStore, Topology};
 
@@ -27,6 +27,10 @@ pub enum Earlier {
 
 /// Reviews a start of `new`. State without a plan is assumed to be its own.
 pub fn review(earlier: &Earlier, new: &Plan, args: &EditArgs) -> Result<Review, CliError> {
+    if matches!(earlier, Earlier::Nothing) {
+        require_choices(new)?;
+    }
+
     let choices = Choices { from_savepoint: matches!(earlier, Earlier::Savepoint(_)), ..args.choices() };
 
     let review = match earlier {
@@ -36,6 +40,12 @@ pub fn review(earlier: &Earlier, new: &Plan, args: &EditArgs) -> Result<Review, 
         _ => edit::review(new, new, choices),
     };
     review.map_err(|refusal| PipelineError::Edit(refusal.into()).into())
+}
+
+/// Refuses a pipeline without state whose file leaves a choice open.
+pub(super) fn require_choices(new: &Plan) -> Result<(), CliError> {
+    let Some(choice) = new.open_choices.list.first() else { return Ok(()) };
+    Err(CliError::Unusable { code: OpenChoice::CODE, what: choice.cause.clone(), next: choice.next_step.clone() })
 }
 
 /// Returns the manifest of a store's latest checkpoint. `None` also stands for an error, which the run reports itself.

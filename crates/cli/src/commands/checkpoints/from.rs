@@ -66,7 +66,12 @@ impl FromArgs {
 
         let old = if self.from.is_some() { self.plan() } else { taken_over(&topology).await };
         let earlier = match old {
-            None if args.first().is_none() => return Ok(None),
+            None if args.first().is_none() => {
+                if self.from.is_none() {
+                    super::earlier_plan::require_choices(&plan)?;
+                }
+                return Ok(None);
+            }
             _ if self.from.is_some() => Earlier::Savepoint(old),
             Some(_) => Earlier::State(old),
             None => Earlier::Nothing,

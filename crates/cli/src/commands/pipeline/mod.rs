@@ -52,9 +52,11 @@ impl FileArgs {
         self.dialect.read(&self.file)
     }
 
-    /// Reads and checks the pipeline.
+    /// Reads the pipeline, and checks it as a new one.
     fn load(&self) -> Result<Pipeline, CliError> {
-        load(&self.file, &self.params, &self.dialect)
+        let pipeline = load(&self.file, &self.params, &self.dialect)?;
+        pipeline.require_choices()?;
+        Ok(pipeline)
     }
 }
 

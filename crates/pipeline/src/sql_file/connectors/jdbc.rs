@@ -108,7 +108,7 @@ pub(super) fn lookup(table: &Table, is_temporal: bool, options: &mut Options<'_>
     let from = Vec::from_iter(name.text.split('.').map(|part| server.quote(part))).join(".");
     options.set("query", format!("SELECT {} FROM {from}", columns.join(", ")));
 
-    // Without `FOR SYSTEM_TIME`, Flink also reads the table only once.
+    // Without `FOR SYSTEM_TIME`, the default of the dialect applies.
     match options.duration(&["lookup.partial-cache.expire-after-write", "lookup.cache.ttl"]) {
         _ if !is_temporal => {}
         Some(expiry) => options.set("refresh", expiry),

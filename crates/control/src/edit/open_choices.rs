@@ -1,0 +1,71 @@
+//! The choices that a file leaves open although no default gives the right result.
+//!
+//! A new pipeline must make them. One from release 0.5 or earlier keeps the behaviour of that release through its edits,
+//! and status names each choice until the file makes it.
+
+use serde::{Deserialize, Serialize};
+use squall_types::Code;
+
+/// The subject of an [`OpenChoice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ChoiceKind {
+    /// Whether a table that an updating result joins is loaded again.
+    Refresh,
+    /// A choice that a later release has recorded.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A choice that a file has not made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenChoice {
+    /// The subject.
+    pub kind: ChoiceKind,
+    /// The way in which the results can be wrong.
+    pub cause: String,
+    /// The text to add to the file.
+    pub next_step: String,
+}
+
+impl OpenChoice {
+    /// The error code with which a new pipeline is refused.
+    pub const CODE: Code = Code::new(9015);
+
+    /// Describes the choice for a pipeline that may keep it open.
+    pub fn note(&self) -> String {
+        format!("{}; {}", self.cause, self.next_step)
+    }
+}
+
+/// The open choices of one version of a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OpenChoices {
+    /// Whether every open choice is listed. Release 0.5 recorded none.
+    pub is_complete: bool,
+    /// The choices.
+    pub list: Vec<OpenChoice>,
+}
+
+impl OpenChoices {
+    /// Returns `true` if later versions may leave choices of this kind open.
+    pub fn allows(&self, kind: ChoiceKind) -> bool {
+        !self.is_complete || self.list.iter().any(|choice| choice.kind == kind)
+    }
+
+    /// Adds what only the `submitted` text shows, to the choices of a pipeline that is compiled again without that text.
+    pub fn inherit(&mut self, submitted: Self) {
+        self.is_complete = submitted.is_complete;
+        for choice in submitted.list {
+            if self.list.iter().all(|own| own.kind != choice.kind) {
+                self.list.push(choice);
+            }
+        }
+    }
+
+    /// Returns the first choice that the version `before` did not leave open.
+    pub(super) fn first_since(&self, before: &Self) -> Option<&OpenChoice> {
+        self.list.iter().find(|choice| !before.allows(choice.kind))
+    }
+}

@@ -1,0 +1,57 @@
+//! The choices that a new pipeline must make, and that one from an earlier release may leave open.
+
+use squall_control::edit::{Choices, OpenChoices, Plan, review};
+
+use crate::{invalid, valid};
+
+const TOTALS: &str = "name = 't'
+spout.s = { type = 'file', path = 'in.jsonl', follow = true, fields = { k = 'text' } }
+bolt.totals.sql = 'SELECT k, count(*) AS n FROM s GROUP BY k'
+bolt.q.sql = 'SELECT k, n FROM totals JOIN sites USING (k)'
+sink.out = { type = 'stdout', input = 'q', format = 'debezium-json' }
+[table.sites]
+type = 'postgres'
+url = 'postgres://db/x'
+table = 'sites'
+fields = { k = 'text' }
+";
+
+/// Returns the error for a new pipeline with this text.
+#[track_caller]
+pub fn refusal(text: &str) -> String {
+    valid(text, &[]).require_choices().expect_err("the file makes all choices").to_string()
+}
+
+fn plan(text: &str) -> Plan {
+    valid(text, &[]).plan().unwrap()
+}
+
+#[test]
+fn a_table_that_an_updating_result_joins_needs_refresh_never() {
+    let error = refusal(TOTALS);
+    assert!(error.contains("SQ9015") && error.contains("joins `sites`") && error.contains("\"never\""), "{error}");
+
+    valid(&format!("{TOTALS}refresh = 'never'"), &[]).require_choices().unwrap();
+    valid(&TOTALS.replace("k, n FROM totals", "k FROM s"), &[]).require_choices().unwrap();
+
+    assert!(invalid(&format!("{TOTALS}refresh = '1m'"), &[]).to_string().contains("is refreshed"));
+    assert!(invalid(&format!("{TOTALS}refresh = 'no'"), &[]).to_string().contains("\"never\""));
+}
+
+#[test]
+fn a_released_pipeline_leaves_a_choice_open_until_its_file_makes_it() {
+    let open = plan(TOTALS);
+    let released = Plan { open_choices: OpenChoices::default(), ..open.clone() };
+
+    let upgraded = review(&released, &open, Choices::default()).unwrap();
+    assert!(upgraded.is_unchanged);
+    assert!(upgraded.warnings().concat().contains("refresh = \"never\""));
+
+    let edited = review(upgraded.plan(), &open, Choices::default()).unwrap();
+    let chosen = review(edited.plan(), &plan(&format!("{TOTALS}refresh = 'never'")), Choices::default()).unwrap();
+    assert!(chosen.is_unchanged);
+    assert_eq!(chosen.warnings(), [""; 0]);
+
+    let reopened = review(chosen.plan(), &open, Choices::default()).unwrap_err();
+    assert!(reopened.next_step().contains("refresh = \"never\""));
+}
