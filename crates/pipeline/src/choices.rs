@@ -3,11 +3,22 @@
 //! A file with such a choice is valid, so that a pipeline from an earlier release can continue. It is refused only where
 //! it would start a new one.
 
+use std::collections::BTreeSet;
+
 use squall_control::edit::{ChoiceKind, OpenChoice, OpenChoices};
 
-use crate::model::{Pipeline, Table};
+use crate::model::{Component, Pipeline, Table};
 use crate::plan::{Plan, Run};
-use crate::problem::{InvalidFile, Problems, Span};
+use crate::problem::{InvalidFile, Problem, Problems, Span};
+
+/// The facts about a file's defaults that its components do not show.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// The bolts that follow the clock although the file does not say so.
+    pub clocked: BTreeSet<String>,
+    /// The first problem that the file would have if its other comparisons with `now()` followed the clock.
+    pub clock_obstacle: Option<Problem>,
+}
 
 impl Pipeline {
     /// Checks that the file can start a new pipeline.
@@ -41,7 +52,36 @@ impl Pipeline {
                 choices.push((self.refresh_choice(table), Some(self.root.span_of(["table", &table.id]))));
             }
         }
+
+        for bolt in self.arrival_filters() {
+            choices.push((self.clock_choice(bolt), Some(bolt.span.clone())));
+        }
         choices
+    }
+
+    fn clock_choice(&self, bolt: &Component) -> OpenChoice {
+        let name = &bolt.id;
+        let set = |value: bool| {
+            if self.is_script() {
+                format!("add SET 'squall.bolt.{name}.follow_clock' = '{value}'")
+            } else {
+                format!("give `{name}` follow_clock = {value}")
+            }
+        };
+
+        let to_follow = match &self.findings.clock_obstacle {
+            Some(Problem { message, help: Some(help), .. }) => format!("remove this obstacle: {message}; {help}"),
+            Some(Problem { message, .. }) => format!("remove this obstacle: {message}"),
+            None => format!("{} and pass --rebuild", set(true)),
+        };
+
+        OpenChoice {
+            kind: ChoiceKind::Clock,
+            cause: format!(
+                "`{name}` compares each row with now() only when it arrives, so old rows stay in the result"
+            ),
+            next_step: format!("to accept that, {}; to follow the clock, {to_follow}", set(false)),
+        }
     }
 
     fn refresh_choice(&self, table: &Table) -> OpenChoice {

@@ -275,7 +275,8 @@ pub(crate) struct SqlKeys {
     pub event_time: Option<EventTimeKeys>,
     /// The longest time for which a window or join remembers what idleness has closed. Defaults to `"24h"`.
     pub keep_closed: Option<Period>,
-    /// Makes `now()` the current time, so that rows enter and leave the result of `WHERE` as time passes.
+    /// Makes `now()` the current time, so that rows enter and leave the result of `WHERE` as time passes. Defaults to `true`
+    /// for a comparison with `now()` before an updating result.
     #[expect(dead_code, reason = "it is read from the document before the sources are checked")]
     pub follow_clock: Option<bool>,
 }

@@ -4,7 +4,7 @@ use squall_sql::Revision;
 
 use crate::document::Item;
 use crate::files::Readable;
-use crate::model::{Component, IMPLIED_KEY, Original, Pipeline};
+use crate::model::{Component, IMPLIED_KEY, Pipeline};
 use crate::problem::{InvalidFile, Problems};
 
 /// The most expressions that a message lists for one component.
@@ -18,11 +18,15 @@ impl Pipeline {
         file: &str,
         contents: &[u8],
         params: &[(String, String)],
-        readable: Readable,
+        readable: &Readable,
     ) -> Result<Self, InvalidFile> {
-        Self::parse_within(file, contents, params, readable.clone(), Revision::LATEST).or_else(|error| {
+        let parse = |revision| {
+            Self::parse_within(file, contents, params, readable.clone(), revision).map(Self::with_default_clock)
+        };
+
+        parse(Revision::LATEST).or_else(|error| {
             // A result can have another type in the latest revision, and a released file must stay valid.
-            let Ok(mut pipeline) = Self::parse_within(file, contents, params, readable, Revision::First) else {
+            let Ok(mut pipeline) = parse(Revision::First) else {
                 return Err(error);
             };
 
@@ -51,8 +55,9 @@ impl Pipeline {
             return Err(problems.into_error(&self.quotable));
         }
 
-        let Original { file, contents, params } = &self.original;
-        Self::parse_within(file, contents, params, self.readable, revision)
+        let mut continued = Self::parse_clocked(&self.original, self.readable, revision, self.findings.clocked)?;
+        continued.findings.clock_obstacle = self.findings.clock_obstacle;
+        Ok(continued)
     }
 
     /// Returns the pipeline as it continues from state in which materialized views have no results. Those would lack
@@ -85,10 +90,13 @@ impl Pipeline {
         Ok(if has_implied_results { pipeline } else { pipeline.without_implied_results(reset) })
     }
 
-    /// Returns `true` if [`following`](Self::following) can have an effect.
+    /// Returns `true` if [`following`](Self::following) or [`keeping_arrival_filters`](Self::keeping_arrival_filters) can have an
+    /// effect.
     pub fn follows_state(&self) -> bool {
         let depends_on_revision = self.latest_like(Revision::First) != Revision::LATEST;
-        self.implies_results() || depends_on_revision && self.components.iter().any(Component::is_stateful)
+        self.implies_results()
+            || self.has_default_clock()
+            || depends_on_revision && self.components.iter().any(Component::is_stateful)
     }
 
     fn implies_results(&self) -> bool {

@@ -12,6 +12,8 @@ use squall_types::Code;
 pub enum ChoiceKind {
     /// Whether a table that an updating result joins is loaded again.
     Refresh,
+    /// Whether a comparison with `now()` before a running total follows the clock.
+    Clock,
     /// A choice that a later release has recorded.
     #[serde(other)]
     Unknown,

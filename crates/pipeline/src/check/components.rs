@@ -318,6 +318,7 @@ impl Checker<'_> {
 
         let follows_clock = self.follows_clock(it);
         self.catalog.env.follow_clock(follows_clock);
+        self.catalog.env.accept_arrival_time(node.get("follow_clock").is_some());
         let planned = squall_sql::plan(text, &self.catalog);
         self.catalog.env.follow_clock(false);
 

@@ -23,6 +23,7 @@ use squall_sql::{Catalog, Notes, Revision};
 use squall_types::strip_bom;
 
 use self::graph::{Declared, Section};
+use crate::choices::Findings;
 use crate::connectors::Registry;
 use crate::document::params::Params;
 use crate::document::{self, Entry, Item, Node};
@@ -83,7 +84,7 @@ impl Pipeline {
     /// # Errors
     /// Returns every problem found.
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
-        Self::parse_latest(file, contents, params, Readable::Any)
+        Self::parse_latest(file, contents, params, &Readable::Any)
     }
 
     /// Like [`parse`](Self::parse), but reads only the `readable` files. `revision` applies unless the file sets one.
@@ -95,6 +96,17 @@ impl Pipeline {
         revision: Revision,
     ) -> Result<Self, InvalidFile> {
         let original = Original { file: file.to_owned(), contents: contents.to_vec(), params: params.to_vec() };
+        Self::parse_clocked(&original, readable, revision, BTreeSet::new())
+    }
+
+    /// Like [`parse_within`](Self::parse_within), as if the file gave the bolts in `clocked` the key `follow_clock = true`.
+    pub(crate) fn parse_clocked(
+        original: &Original,
+        readable: Readable,
+        revision: Revision,
+        clocked: BTreeSet<String>,
+    ) -> Result<Self, InvalidFile> {
+        let Original { file, contents, params } = original;
         let mut problems = Problems::default();
         let text = decode(file, contents)?;
         let mut quotable = Quotable::new(file, text);
@@ -106,7 +118,7 @@ impl Pipeline {
             }
         }
 
-        let document = read_document(file, text, &readable, revision, &mut problems);
+        let document = read_clocked(file, text, &readable, revision, &clocked, &mut problems);
         let Some((mut root, file_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
@@ -169,7 +181,8 @@ impl Pipeline {
                     omits_results: false,
                     precomputes: true,
                     notes,
-                    original,
+                    original: original.clone(),
+                    findings: Findings { clocked, ..Findings::default() },
                     file_warnings,
                 };
                 pipeline.validate_topology()?;
@@ -188,8 +201,21 @@ pub(crate) fn read_document(
     revision: Revision,
     problems: &mut Problems,
 ) -> Option<(Node, Vec<String>)> {
+    read_clocked(file, text, readable, revision, &BTreeSet::new(), problems)
+}
+
+fn read_clocked(
+    file: &str,
+    text: &str,
+    readable: &Readable,
+    revision: Revision,
+    clocked: &BTreeSet<String>,
+    problems: &mut Problems,
+) -> Option<(Node, Vec<String>)> {
     if !sql_file::is_script(file, text) {
-        return Some((document::parse(text, problems)?, Vec::new()));
+        let mut root = document::parse(text, problems)?;
+        crate::clock::set_keys(&mut root, clocked);
+        return Some((root, Vec::new()));
     }
 
     let check = |mut root: Node, revision, problems: &mut Problems| {
@@ -206,7 +232,7 @@ pub(crate) fn read_document(
         problems.append(checker.reader.problems);
         components
     };
-    sql_file::parse(file, text, revision, check, problems)
+    sql_file::parse(file, text, revision, clocked, check, problems)
 }
 
 fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {

@@ -188,7 +188,7 @@ impl Pipeline {
     }
 
     /// Returns the options of a component, table or function.
-    pub(super) fn options_of(&self, section: &str, id: &str) -> Option<&document::Node> {
+    pub(crate) fn options_of(&self, section: &str, id: &str) -> Option<&document::Node> {
         self.root.get(section)?.get(id)
     }
 

@@ -6,6 +6,7 @@ use squall::{DataType, OnLate};
 use squall_operators::{Corrections, ResultInput, additive_columns, additive_columns_through, can_complete};
 use squall_sql::physical::{Operator, PhysicalNode};
 
+use crate::clock::is_live;
 use crate::model::{Component, Kind, Pipeline};
 
 impl Pipeline {
@@ -59,10 +60,8 @@ impl Pipeline {
 
     /// Returns `true` if a component has windows that can get more rows after idleness has closed them.
     pub(super) fn can_reopen(&self, component: &Component) -> bool {
-        let can_be_idle = |it: &Component| {
-            matches!(&it.kind, Kind::Source { connector, .. } if !(connector.is_bounded() && connector.is_replayable()))
-                && self.event_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward)
-        };
+        let can_be_idle =
+            |it: &Component| is_live(it) && self.event_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward);
         matches!(&component.kind, Kind::Query { query, .. } if query.lowered().nodes.iter().any(PhysicalNode::closes_windows))
             && self.upstream(component).any(can_be_idle)
     }

@@ -21,14 +21,14 @@ mod topics;
 mod translate;
 mod unknown_options;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use squall_sql::Revision;
 use squall_types::strip_bom;
 
 use self::queries::Graph;
-use self::syntax::ast::{DIALECT, Script};
+use self::syntax::ast::{DIALECT, Property, Script, Word};
 use self::syntax::lexer::{Kind, tokens};
 use self::translate::Translator;
 use crate::document::Node;
@@ -72,15 +72,20 @@ fn stem(file: &str) -> Option<&str> {
 
 /// Returns the document of a script and its warnings, or `None` if it has problems.
 ///
-/// `check` returns the valid components of a document that has no sinks yet.
+/// The bolts in `clocked` follow the clock. `check` returns the valid components of a document that has no sinks yet.
 pub(crate) fn parse(
     file: &str,
     text: &str,
     revision: Revision,
+    clocked: &BTreeSet<String>,
     check: impl FnOnce(Node, Revision, &mut Problems) -> Vec<Component>,
     problems: &mut Problems,
 ) -> Option<(Node, Vec<String>)> {
-    let script = read(text, problems);
+    let mut script = read(text, problems);
+    for bolt in clocked {
+        let key = format!("squall.bolt.{bolt}.follow_clock");
+        script.settings.push(Property::implied(&key, Word::new("true", &(0..0))));
+    }
     if !problems.is_empty() {
         secrets::values(text).iter().for_each(|span| problems.hide(span));
         return None;

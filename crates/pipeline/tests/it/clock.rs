@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use squall::{Options, Runner, Timestamp};
+use squall_control::edit::{ChoiceKind, Choices, review};
 use squall_pipeline::Pipeline;
 
 use crate::{invalid, valid};
@@ -151,6 +152,94 @@ fn a_released_query_keeps_its_meaning_and_learns_of_the_option() {
     let released = valid(&text.replace("follow_clock = true", ""), &[]);
     assert!(released.outline().warnings.concat().contains("set follow_clock = true"));
     assert!(released.plan().unwrap().nodes.iter().all(|node| !node.is_stateful));
+
+    assert_eq!(valid(&text.replace("clock = true", "clock = false"), &[]).outline().warnings, [""; 0]);
+}
+
+const RECENT: &str = "SELECT k, count(*) AS n FROM s WHERE at > now() - INTERVAL '3 days' GROUP BY k";
+
+fn by_default(sql: &str) -> String {
+    following(sql).replace("follow_clock = true", "")
+}
+
+fn clocked(pipeline: &Pipeline) -> Vec<String> {
+    let components = pipeline.explain().components.into_iter();
+    components
+        .filter(|it| it.plan.as_ref().is_some_and(|plan| plan.contains("with the clock")))
+        .map(|it| it.name)
+        .collect()
+}
+
+#[test]
+fn rows_leave_a_running_total_by_default() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = by_default(RECENT);
+    let run = (text.as_str(), folder.path());
+
+    assert_eq!(run_on(1, run, &[("a", 0)], 1).0, ["+a"]);
+    assert_eq!(run_on(5, run, &[], 1).0, ["-a"]);
+
+    let pipeline = valid(&text, &[]);
+    assert_eq!(pipeline.outline().warnings, [""; 0]);
+    assert_eq!(pipeline.plan().unwrap(), valid(&following(RECENT), &[]).plan().unwrap());
+}
+
+#[test]
+fn only_a_comparison_of_live_rows_before_an_updating_result_follows_the_clock_by_default() {
+    let filter = "[bolt.recent]\nsql = \"SELECT k FROM s WHERE at > now() - INTERVAL '3 days'\"";
+    let in_two_bolts = by_default("SELECT count(*) AS n FROM recent") + filter;
+    assert_eq!(clocked(&valid(&in_two_bolts, &[])), ["recent"]);
+
+    let script = format!("{TABLE} CREATE MATERIALIZED VIEW v AS {RECENT};");
+    assert_eq!(clocked(&Pipeline::parse("t.sql", script.as_bytes(), &[]).unwrap()), ["v"]);
+
+    let timed = |sql| {
+        by_default(sql).replace("follow = true", "follow = true, event_time = { field = 'at', max_delay = '1s' }")
+    };
+    for text in [
+        by_default("SELECT k FROM recent") + filter,
+        by_default(&RECENT.replace("now()", "proctime()")),
+        by_default(RECENT) + "follow_clock = false",
+        by_default(RECENT).replace("follow = true,", ""),
+        format!("dialect = 'flink'\n{}", by_default(&RECENT.replace("'3 days'", "'3' DAY"))),
+        timed("SELECT count(*) AS n FROM TUMBLE(s, at, '1m') WHERE at < now() GROUP BY window_end"),
+    ] {
+        let pipeline = valid(&text, &[]);
+        assert_eq!(clocked(&pipeline), [""; 0], "{text}");
+        pipeline.require_choices().unwrap();
+    }
+}
+
+#[test]
+fn a_total_that_cannot_follow_the_clock_must_accept_that() {
+    for (text, obstacle) in [
+        (by_default(RECENT).replace("debezium-json", "json"), "this sink only appends"),
+        (by_default("SELECT count(*) AS n FROM s WHERE at >= current_date"), "can only be one side"),
+        (by_default("SELECT count(*) FILTER (WHERE at > now()) AS n FROM s"), "can only be one side"),
+    ] {
+        let error = valid(&text, &[]).require_choices().unwrap_err();
+        let help = error.problems()[0].help.as_deref().unwrap();
+        assert!(help.contains(obstacle) && help.contains("follow_clock = false"), "{help}");
+
+        valid(&(text + "follow_clock = false"), &[]).require_choices().unwrap();
+    }
+}
+
+#[test]
+fn a_released_total_keeps_its_state_until_it_is_reset() {
+    let text = by_default(RECENT);
+    let kept = valid(&text, &[]).keeping_arrival_filters(&[]).unwrap();
+    assert_eq!(clocked(&kept), [""; 0]);
+
+    let plan = kept.plan().unwrap();
+    assert!(plan.open_choices.allows(ChoiceKind::Clock));
+    assert!(plan.open_choices.list[0].note().contains("follow_clock = true and pass --rebuild"));
+
+    let chosen = valid(&format!("{text}follow_clock = false"), &[]).plan().unwrap();
+    assert_eq!(review(&plan, &chosen, Choices::default()).unwrap().warnings(), [""; 0]);
+
+    let reset = valid(&text, &[]).keeping_arrival_filters(&["s".to_owned()]).unwrap();
+    assert_eq!(clocked(&reset), ["q"]);
 }
 
 #[test]

@@ -139,6 +139,11 @@ impl Environment {
         self.functions.follows_clock = follows;
     }
 
+    /// With `true`, the [notes](Self::start_notes) do not warn of a comparison in which `now()` is the arrival time.
+    pub fn accept_arrival_time(&mut self, accepts: bool) {
+        self.functions.accepts_arrival_time = accepts;
+    }
+
     /// Makes the [notes](Self::start_notes) warn of expressions that have another value in Flink.
     pub fn compare_with_flink(&mut self) {
         self.functions.compares_with_flink = true;

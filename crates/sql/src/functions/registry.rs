@@ -34,6 +34,8 @@ pub struct Functions {
     pub(crate) zone: Option<SessionZone>,
     /// Whether `now()` is the current time. This belongs to the environment too.
     pub(crate) follows_clock: bool,
+    /// Whether `now()` is meant as the arrival time. This belongs to the environment too.
+    pub(crate) accepts_arrival_time: bool,
     /// Flink's types of the columns of sources and tables, by the names of both. This belongs to the environment too.
     pub(crate) declared: Arc<BTreeMap<(String, String), Narrow>>,
 }

@@ -29,6 +29,10 @@ pub(super) fn warn(query: &ast::Query, env: &Environment) {
         return;
     }
 
+    if compares_with_arrival(query, env) && !env.functions.accepts_arrival_time {
+        env.rules().warn(CLOCK.to_owned());
+    }
+
     let mut is_in_replace = false;
     let _ = crate::visit::expressions(query, |expr| {
         // The first argument of a call is visited directly after it.
@@ -40,13 +44,23 @@ pub(super) fn warn(query: &ast::Query, env: &Environment) {
     });
 }
 
+/// Returns `true` if a query compares a value with the current time, but does not follow the clock.
+pub(super) fn compares_with_arrival(query: &ast::Query, env: &Environment) -> bool {
+    let is_clock = |expr: &Ast| is_call(expr, &["now", "current_date", "current_timestamp", "localtimestamp"]);
+    let find = |expr: &Ast| match expr {
+        Ast::BinaryOp { op: Op::Lt | Op::LtEq | Op::Gt | Op::GtEq | Op::Eq, .. } | Ast::Between { .. }
+            if !walk::find(expr, is_clock).is_empty() =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    };
+
+    !env.functions.follows_clock && crate::visit::expressions(query, find).is_break()
+}
+
 fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
     match expr {
-        Ast::BinaryOp { op: Op::Lt | Op::LtEq | Op::Gt | Op::GtEq | Op::Eq, .. } | Ast::Between { .. } => {
-            let clocks =
-                walk::find(expr, |it| is_call(it, &["now", "current_date", "current_timestamp", "localtimestamp"]));
-            (!clocks.is_empty() && !env.functions.follows_clock).then_some(CLOCK)
-        }
         Ast::BinaryOp {
             op: Op::PGRegexMatch | Op::PGRegexIMatch | Op::PGRegexNotMatch | Op::PGRegexNotIMatch,
             right,

@@ -97,6 +97,11 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
     crate::shadowing::qualify(&mut query, &catalog.env.functions);
     differences::warn(&query, &catalog.env);
+    let compares_with_arrival = differences::compares_with_arrival(&query, &catalog.env);
+    let plan_form = |query, catalog: &Catalog| {
+        plan_rewritten(sql, query, catalog).map(|planned| Query { compares_with_arrival, ..planned })
+    };
+
     boundary::warn(&query, catalog);
     flink::warn(&query, &catalog.env);
     flink::rewrite(&mut query, &catalog.env).map_err(|error| vec![error])?;
@@ -106,12 +111,12 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let catalog = with_random.as_ref().unwrap_or(catalog);
 
     // The clock is a row's arrival time wherever that is valid, because a replay can repeat it.
-    let errors = match plan_rewritten(sql, query.clone(), catalog) {
+    let errors = match plan_form(query.clone(), catalog) {
         Ok(planned) => return Ok(planned),
         Err(errors) => errors,
     };
     let Some((query, catalog)) = volatile::with_current_time(&query, catalog) else { return Err(errors) };
-    plan_rewritten(sql, query, &catalog).map_err(|others| if others.len() <= errors.len() { others } else { errors })
+    plan_form(query, &catalog).map_err(|others| if others.len() <= errors.len() { others } else { errors })
 }
 
 fn plan_rewritten(sql: &str, mut query: sqlparser::ast::Query, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
@@ -156,6 +161,7 @@ pub struct Query {
     ignores_order: bool,
     inherited_order: Vec<frames::SortOrder>,
     has_open_windows: bool,
+    compares_with_arrival: bool,
     explanation: String,
     removal_steps: removals::RemovalSteps,
     traces: Traces,
@@ -249,6 +255,12 @@ impl Query {
     /// Returns `true` if the query has windows over a source without an event time. They never close.
     pub fn has_open_windows(&self) -> bool {
         self.has_open_windows
+    }
+
+    /// Returns `true` if the query compares a value with `now()`, but does not
+    /// [follow the clock](crate::Environment::follow_clock). It then tests each row only once.
+    pub fn compares_with_arrival(&self) -> bool {
+        self.compares_with_arrival
     }
 
     /// Returns the plan as indented lines, with the state that each operator keeps.

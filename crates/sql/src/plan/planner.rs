@@ -256,6 +256,7 @@ impl<'a> Planner<'a> {
             ignores_order: self.ignores_order,
             inherited_order: self.inherited_order.clone(),
             has_open_windows: self.has_open_windows,
+            compares_with_arrival: false,
         })
     }
 }

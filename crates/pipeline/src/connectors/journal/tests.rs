@@ -16,8 +16,16 @@ sink.out = { type = "journal", input = "totals", mount = "/a", journal = "totals
 
 fn compile(text: &str) -> Compiled {
     let files = &BTreeSet::new();
-    let submitted =
-        Submitted { text, params: &[], files, base_folder: None, sql_revision: None, omits_results: false, reset: &[] };
+    let submitted = Submitted {
+        text,
+        params: &[],
+        files,
+        base_folder: None,
+        sql_revision: None,
+        omits_results: false,
+        keeps_arrival_filters: false,
+        reset: &[],
+    };
     submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{invalid}"))
 }
 

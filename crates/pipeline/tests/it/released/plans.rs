@@ -11,7 +11,9 @@ use std::process::Command;
 use serde::Deserialize;
 use serde_json::Value;
 use squall_connectors::facts::OptionRole;
-use squall_control::edit::{Choices, Facts, History, Node, PLAN, Plan, Position, Repeat, Replay, Role, review};
+use squall_control::edit::{
+    ChoiceKind, Choices, Facts, History, Node, PLAN, Plan, Position, Repeat, Replay, Role, review,
+};
 use squall_pipeline::{Submitted, option_schemas};
 use squall_types::topology::rebuild::Writes;
 use squall_types::topology::{StateLayout, Topology};
@@ -88,6 +90,7 @@ fn compile(file: &str, old: &Plan) -> (Topology, Option<String>) {
         base_folder: Some(Path::new("/data")),
         sql_revision: Some(old.sql_revision),
         omits_results: !old.implies_results,
+        keeps_arrival_filters: old.open_choices.allows(ChoiceKind::Clock),
         reset: &[],
     };
     let compiled = submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{file}: {invalid}"));

@@ -42,6 +42,7 @@ fn submit(text: &str) -> Result<Compiled, InvalidFile> {
         base_folder,
         sql_revision: None,
         omits_results: false,
+        keeps_arrival_filters: false,
         reset: &[],
     };
 
