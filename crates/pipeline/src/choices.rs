@@ -7,9 +7,13 @@ use std::collections::BTreeSet;
 
 use squall_control::edit::{ChoiceKind, OpenChoice, OpenChoices};
 
+use crate::document::Node;
 use crate::model::{Component, Pipeline, Table};
 use crate::plan::{Plan, Run};
 use crate::problem::{InvalidFile, Problem, Problems, Span};
+
+const CHOOSE_DIALECT: &str = "for Flink's results, add SET 'squall.dialect' = 'flink' or pass --dialect flink; for \
+                              PostgreSQL's, which a running pipeline already has, choose 'squall'";
 
 /// The facts about a file's defaults that its components do not show.
 #[derive(Default)]
@@ -18,6 +22,8 @@ pub(crate) struct Findings {
     pub clocked: BTreeSet<String>,
     /// The first problem that the file would have if its other comparisons with `now()` followed the clock.
     pub clock_obstacle: Option<Problem>,
+    /// The tables that Flink's dialect would read or write differently, if a script names no dialect.
+    pub flink_differences: Vec<(String, Span)>,
 }
 
 impl Pipeline {
@@ -28,11 +34,12 @@ impl Pipeline {
     pub fn require_choices(&self) -> Result<(), InvalidFile> {
         let mut problems = Problems::default();
         for (choice, span) in self.find_choices() {
-            let problem = match span {
-                Some(span) => problems.at(&span, choice.cause),
-                None => problems.general(choice.cause),
-            };
-            problem.code(OpenChoice::CODE).help(choice.next_step);
+            problems.at(&span, choice.cause).code(OpenChoice::CODE).help(choice.next_step);
+        }
+
+        // The choice of a dialect names only the first difference.
+        for (difference, span) in self.flink_differences().into_iter().skip(1) {
+            problems.at(&span, difference).code(OpenChoice::CODE);
         }
 
         if problems.is_empty() { Ok(()) } else { Err(problems.into_error(&self.quotable)) }
@@ -43,20 +50,53 @@ impl Pipeline {
     }
 
     /// Returns the open choices, with their places in the file.
-    fn find_choices(&self) -> Vec<(OpenChoice, Option<Span>)> {
+    fn find_choices(&self) -> Vec<(OpenChoice, Span)> {
         let mut choices = Vec::new();
+
+        if let Some((difference, span)) = self.flink_differences().into_iter().next() {
+            let cause = format!("the script names no dialect, and {difference}");
+            choices.push((OpenChoice { kind: ChoiceKind::Dialect, cause, next_step: CHOOSE_DIALECT.to_owned() }, span));
+        }
 
         let plan = Plan::of(self, Run::Durable);
         for table in &self.tables {
             if self.refreshes_by_default(table) && plan.joins_with_changes(table) {
-                choices.push((self.refresh_choice(table), Some(self.root.span_of(["table", &table.id]))));
+                choices.push((self.refresh_choice(table), self.root.span_of(["table", &table.id])));
             }
         }
 
         for bolt in self.arrival_filters() {
-            choices.push((self.clock_choice(bolt), Some(bolt.span.clone())));
+            choices.push((self.clock_choice(bolt), bolt.span.clone()));
         }
         choices
+    }
+
+    /// Describes the results that depend on the dialect, for a script in Flink's syntax that names none.
+    fn flink_differences(&self) -> Vec<(String, Span)> {
+        let mut differences = self.findings.flink_differences.clone();
+
+        for (name, notes) in &self.notes {
+            let Some(sql) = self.options_of("bolt", name).and_then(|options| options.get("sql")) else { continue };
+
+            for difference in notes.flink_differences() {
+                // The translation's own expressions, such as those of `datagen`, suit either dialect.
+                let range = difference.byte_range(sql.as_text().unwrap_or_default());
+                if range.as_ref().is_none_or(|range| is_from_script(sql, range)) {
+                    differences.push((difference.message, sql.place("", range)));
+                }
+            }
+        }
+
+        for bolt in self.components.iter().filter(|it| self.findings.clocked.contains(&it.id)) {
+            if self.may_expect_flink() {
+                let difference = format!("`{}` follows the clock, where Flink tests each row once", bolt.id);
+                differences.push((difference, bolt.span.clone()));
+            }
+        }
+
+        differences.sort_by_key(|(_, span)| span.start);
+        differences.dedup();
+        differences
     }
 
     fn clock_choice(&self, bolt: &Component) -> OpenChoice {
@@ -96,4 +136,9 @@ impl Pipeline {
             ),
         }
     }
+}
+
+/// Returns `true` if a range of a script's query has any text that the user wrote.
+fn is_from_script(sql: &Node, range: &Span) -> bool {
+    sql.origins.iter().flatten().any(|part| part.offset < range.end && range.start < part.offset + part.span.len())
 }

@@ -9,9 +9,6 @@ use crate::plan::Retractions;
 /// One day in microseconds.
 const DAY: i64 = 86_400_000_000;
 
-const CHOOSE_DIALECT: &str = "the script names no dialect, so its expressions follow PostgreSQL; for Flink's results, \
-                              add SET 'squall.dialect' = 'flink' or pass --dialect flink; to keep these, choose 'squall'";
-
 /// Returns the warnings that `squall check` and `squall run` print.
 pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> {
     let mut warnings = templates::warnings(pipeline);
@@ -28,10 +25,6 @@ pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> 
 
         let of_sql = pipeline.notes.get(&component.id).into_iter().flat_map(squall_sql::Notes::warnings);
         warnings.extend(of_sql.map(|warning| format!("in `{}`, {warning}", component.id)));
-    }
-
-    if pipeline.notes.values().any(squall_sql::Notes::differs_from_flink) {
-        warnings.push(CHOOSE_DIALECT.to_owned());
     }
     warnings
 }

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use sqlparser::tokenizer::Span;
 
+use crate::SqlError;
+
 /// The rules by which queries are planned. State fits only the revision that wrote it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -55,7 +57,7 @@ struct Collected {
     /// The parts that the third revision changes.
     third_places: BTreeSet<String>,
     warnings: BTreeSet<String>,
-    differs_from_flink: bool,
+    flink_differences: BTreeSet<(Span, String)>,
 }
 
 impl Notes {
@@ -85,9 +87,10 @@ impl Notes {
         self.0.lock().warnings.iter().cloned().collect()
     }
 
-    /// Returns `true` if a warning is about a form that Flink's [dialect](crate::Dialect) would replace.
-    pub fn differs_from_flink(&self) -> bool {
-        self.0.lock().differs_from_flink
+    /// Describes the forms that Flink's [dialect](crate::Dialect) would replace, if the environment
+    /// [asks for that](crate::Environment::compare_with_flink).
+    pub fn flink_differences(&self) -> Vec<SqlError> {
+        self.0.lock().flink_differences.iter().map(|(span, text)| SqlError::new(text, *span)).collect()
     }
 }
 
@@ -179,11 +182,10 @@ impl Rules {
         }
     }
 
-    /// Adds a warning about a form that Flink's dialect would replace.
-    pub fn warn_of_flink(&self, warning: String) {
-        self.warn(warning);
+    /// Notes a form that Flink's dialect would replace.
+    pub fn note_flink_difference(&self, span: Span, difference: String) {
         if let Some(notes) = &self.notes {
-            notes.0.lock().differs_from_flink = true;
+            notes.0.lock().flink_differences.insert((span, difference));
         }
     }
 
@@ -221,6 +223,10 @@ impl Rules {
 
         for part in before.third_places.union(&after.third_places) {
             self.corrects_in_third(part);
+        }
+
+        for (span, difference) in before.flink_differences.union(&after.flink_differences) {
+            self.note_flink_difference(*span, difference.clone());
         }
 
         let corrections = &after.places - &before.places;

@@ -14,6 +14,8 @@ pub enum ChoiceKind {
     Refresh,
     /// Whether a comparison with `now()` before a running total follows the clock.
     Clock,
+    /// Whether a script in Flink's syntax gives Flink's results.
+    Dialect,
     /// A choice that a later release has recorded.
     #[serde(other)]
     Unknown,

@@ -33,7 +33,7 @@ use crate::keys::{Dialect, TopKeys};
 use crate::model::{Component, Original, Pipeline, Table};
 use crate::options::Reader;
 use crate::problem::{InvalidFile, Problems, Quotable};
-use crate::sql_file;
+use crate::sql_file::{self, Remarks};
 
 /// The size limit of a pipeline file.
 pub const MAX_FILE_BYTES: usize = 256 << 10;
@@ -119,7 +119,7 @@ impl Pipeline {
         }
 
         let document = read_clocked(file, text, &readable, revision, &clocked, &mut problems);
-        let Some((mut root, file_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
+        let Some((mut root, remarks)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
         let params = Params::new(&root, params, &mut problems);
@@ -182,8 +182,8 @@ impl Pipeline {
                     precomputes: true,
                     notes,
                     original: original.clone(),
-                    findings: Findings { clocked, ..Findings::default() },
-                    file_warnings,
+                    findings: Findings { clocked, clock_obstacle: None, flink_differences: remarks.flink_differences },
+                    file_warnings: remarks.warnings,
                 };
                 pipeline.validate_topology()?;
                 Ok(pipeline)
@@ -193,14 +193,14 @@ impl Pipeline {
     }
 }
 
-/// Parses a file in either syntax. Returns its document before parameters are substituted, and a script's warnings.
+/// Parses a file in either syntax. Returns its document before parameters are substituted, and a script's remarks.
 pub(crate) fn read_document(
     file: &str,
     text: &str,
     readable: &Readable,
     revision: Revision,
     problems: &mut Problems,
-) -> Option<(Node, Vec<String>)> {
+) -> Option<(Node, Remarks)> {
     read_clocked(file, text, readable, revision, &BTreeSet::new(), problems)
 }
 
@@ -211,11 +211,11 @@ fn read_clocked(
     revision: Revision,
     clocked: &BTreeSet<String>,
     problems: &mut Problems,
-) -> Option<(Node, Vec<String>)> {
+) -> Option<(Node, Remarks)> {
     if !sql_file::is_script(file, text) {
         let mut root = document::parse(text, problems)?;
         crate::clock::set_keys(&mut root, clocked);
-        return Some((root, Vec::new()));
+        return Some((root, Remarks::default()));
     }
 
     let check = |mut root: Node, revision, problems: &mut Problems| {

@@ -34,7 +34,7 @@ use self::translate::Translator;
 use crate::document::Node;
 use crate::keys::Dialect;
 use crate::model::{Component, Pipeline};
-use crate::problem::{Problems, printable};
+use crate::problem::{Problems, Span, printable};
 
 /// The first tokens of scripts. None is a top-level key of a TOML file.
 const FIRST_TOKENS: [&str; 13] =
@@ -70,7 +70,15 @@ fn stem(file: &str) -> Option<&str> {
     path.file_stem()?.to_str()
 }
 
-/// Returns the document of a script and its warnings, or `None` if it has problems.
+/// The remarks from the translation of a script.
+#[derive(Default)]
+pub(crate) struct Remarks {
+    pub warnings: Vec<String>,
+    /// The tables that Flink's dialect would read or write differently, if the script names no dialect.
+    pub flink_differences: Vec<(String, Span)>,
+}
+
+/// Returns the document of a script and its remarks, or `None` if it has problems.
 ///
 /// The bolts in `clocked` follow the clock. `check` returns the valid components of a document that has no sinks yet.
 pub(crate) fn parse(
@@ -80,7 +88,7 @@ pub(crate) fn parse(
     clocked: &BTreeSet<String>,
     check: impl FnOnce(Node, Revision, &mut Problems) -> Vec<Component>,
     problems: &mut Problems,
-) -> Option<(Node, Vec<String>)> {
+) -> Option<(Node, Remarks)> {
     let mut script = read(text, problems);
     for bolt in clocked {
         let key = format!("squall.bolt.{bolt}.follow_clock");
@@ -113,7 +121,9 @@ pub(crate) fn parse(
     root.finish("setting");
     problems.append(root.problems);
     unknown_options::refuse(&script, problems);
-    problems.is_empty().then(|| (root.section, root.warnings.iter().map(|warning| printable(warning)).collect()))
+
+    let warnings = root.warnings.iter().map(|warning| printable(warning)).collect();
+    problems.is_empty().then_some((root.section, Remarks { warnings, flink_differences: root.flink_differences }))
 }
 
 impl Pipeline {
@@ -123,6 +133,11 @@ impl Pipeline {
 
     pub(crate) fn is_script(&self) -> bool {
         is_script(&self.original.file, self.text())
+    }
+
+    /// Returns `true` for a script in Flink's syntax that names no dialect.
+    pub(crate) fn may_expect_flink(&self) -> bool {
+        self.top.dialect.is_none() && is_for_flink(&self.original.file, self.text())
     }
 
     /// Returns the queries through which the query `reader` sees the tables whose columns differ from their sources' fields.

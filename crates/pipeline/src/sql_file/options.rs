@@ -26,6 +26,8 @@ pub(super) struct Options<'a> {
     pub section: Node,
     pub problems: Problems,
     pub warnings: Vec<String>,
+    /// The ways in which Flink's dialect would read or write the table differently, if the script names no dialect.
+    pub flink_differences: Vec<(String, Span)>,
 }
 
 impl<'a> Options<'a> {
@@ -38,6 +40,7 @@ impl<'a> Options<'a> {
             section,
             problems: Problems::default(),
             warnings: Vec::new(),
+            flink_differences: Vec::new(),
         }
     }
 

@@ -75,6 +75,7 @@ impl<'a> Translator<'a> {
 
         self.root.problems.append(options.problems);
         self.root.warnings.extend(options.warnings.iter().map(|warning| format!("`{name}` {warning}")));
+        self.root.flink_differences.extend(options.flink_differences);
         self.add(section, name, options.section);
     }
 

@@ -1,6 +1,6 @@
 //! The choices that a new pipeline must make, and that one from an earlier release may leave open.
 
-use squall_control::edit::{Choices, OpenChoices, Plan, review};
+use squall_control::edit::{ChoiceKind, Choices, OpenChoices, Plan, review};
 
 use crate::{invalid, valid};
 
@@ -18,7 +18,7 @@ fields = { k = 'text' }
 
 /// Returns the error for a new pipeline with this text.
 #[track_caller]
-pub fn refusal(text: &str) -> String {
+fn refusal(text: &str) -> String {
     valid(text, &[]).require_choices().expect_err("the file makes all choices").to_string()
 }
 
@@ -54,4 +54,16 @@ fn a_released_pipeline_leaves_a_choice_open_until_its_file_makes_it() {
 
     let reopened = review(chosen.plan(), &open, Choices::default()).unwrap_err();
     assert!(reopened.next_step().contains("refresh = \"never\""));
+}
+
+#[test]
+fn the_stored_form_of_open_choices_is_fixed() {
+    let choice = |kind| serde_json::json!({ "kind": kind, "cause": "a", "next_step": "b" });
+    let list = ["refresh", "clock", "dialect", "of a later release"].map(choice);
+    let stored = serde_json::json!({ "open_choices": { "is_complete": true, "list": list } });
+
+    let OpenChoices { is_complete, list } = serde_json::from_value::<Plan>(stored).unwrap().open_choices;
+    let kinds = Vec::from_iter(list.iter().map(|choice| choice.kind));
+    assert!(is_complete);
+    assert_eq!(kinds, [ChoiceKind::Refresh, ChoiceKind::Clock, ChoiceKind::Dialect, ChoiceKind::Unknown]);
 }

@@ -144,7 +144,7 @@ impl Environment {
         self.functions.accepts_arrival_time = accepts;
     }
 
-    /// Makes the [notes](Self::start_notes) warn of expressions that have another value in Flink.
+    /// Makes the [notes](Self::start_notes) list the expressions that can have another value in Flink.
     pub fn compare_with_flink(&mut self) {
         self.functions.compares_with_flink = true;
     }

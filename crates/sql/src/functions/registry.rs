@@ -26,7 +26,7 @@ pub struct Functions {
     pub(crate) is_in_query: bool,
     /// This belongs to the environment, which cannot get another field because users construct it.
     pub(crate) rules: Rules,
-    /// Whether to warn of differences from Flink. This belongs to the environment too.
+    /// Whether to note the differences from Flink. This belongs to the environment too.
     pub(crate) compares_with_flink: bool,
     /// This belongs to the environment too.
     pub(crate) dialect: Dialect,

@@ -356,7 +356,7 @@ pub(super) fn sort_order(key: &ast::OrderByExpr, env: &Environment) -> Result<So
         Some(ast::OrderBySort::Asc) | None => false,
     };
     if nulls_first.is_none() {
-        flink::warn_of(&format_args!("ORDER BY {key}"), flink::ORDER, env);
+        flink::note(&format_args!("ORDER BY {key}"), expr.span(), flink::ORDER, env);
     }
     Ok(SortOrder { descending, nulls_first: nulls_first.unwrap_or(descending != env.is_flink()) })
 }

@@ -1,10 +1,11 @@
-//! The parts of Flink's dialect that belong to the planner, and the warnings for a script that has not chosen it.
+//! The parts of Flink's dialect that belong to the planner, and the differences for a script that has not chosen it.
 
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     self, CastKind, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, Ident, SelectItem, Spanned,
 };
+use sqlparser::tokenizer::Span;
 
 use super::clauses::{function_name, positional, unparenthesized};
 use super::dialects::{instantiate, returned_type};
@@ -33,22 +34,24 @@ const JSON_AGGREGATES: [&str; 2] = ["json_arrayagg", "jsonb_object_agg"];
 pub(super) const ORDER: &str = "NULL is the least value";
 pub(super) const SESSION: &str = "two rows that are exactly one gap apart are in one session";
 
-/// Warns of one use of a form that differs, if the environment asks for that.
-pub(super) fn warn_of(form: &dyn std::fmt::Display, difference: &str, env: &Environment) {
+/// Notes one use of a form that differs, if the environment asks for that.
+pub(super) fn note(form: &dyn std::fmt::Display, span: Span, difference: &str, env: &Environment) {
     if env.functions.compares_with_flink && !difference.is_empty() {
         let form = excerpt(&form.to_string());
-        env.rules().warn_of_flink(format!("{form} can have another result in Flink, where {difference}"));
+        env.rules().note_flink_difference(span, format!("{form} can have another result in Flink, where {difference}"));
     }
 }
 
-/// Warns of each expression that Flink's dialect would replace. This reads the query as it was written.
-pub(super) fn warn(query: &ast::Query, env: &Environment) {
+/// Notes each expression that Flink's dialect would replace. This reads the query as it was written.
+pub(super) fn note_differences(query: &ast::Query, env: &Environment) {
     if !env.functions.compares_with_flink {
         return;
     }
 
     let _ = crate::visit::expressions(inserted(query).unwrap_or(query), |expr| {
-        warn_of(expr, difference(expr, env).unwrap_or_default(), env);
+        if let Some(difference) = difference(expr, env) {
+            note(expr, expr.span(), difference, env);
+        }
         ControlFlow::<()>::Continue(())
     });
 }

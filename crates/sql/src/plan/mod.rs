@@ -103,7 +103,7 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     };
 
     boundary::warn(&query, catalog);
-    flink::warn(&query, &catalog.env);
+    flink::note_differences(&query, &catalog.env);
     flink::rewrite(&mut query, &catalog.env).map_err(|error| vec![error])?;
     dialects::rewrite(&mut query, &catalog.env.functions);
 

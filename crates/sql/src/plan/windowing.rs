@@ -103,7 +103,7 @@ fn shape(
     }
     Ok(match function {
         "session" => {
-            flink::warn_of(&"SESSION", flink::SESSION, env);
+            flink::note(&"SESSION", span, flink::SESSION, env);
             // See `WindowAggregate::overlap`.
             Shape::Aligned(Window::Session { gap: size + i64::from(env.is_flink()) })
         }

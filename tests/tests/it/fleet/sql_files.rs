@@ -15,7 +15,8 @@ CREATE TABLE shops (id int PRIMARY KEY, cityName text);
 INSERT INTO shops VALUES (1, 'Oslo'), (2, 'Rome');
 CREATE TABLE revenue (cityName text PRIMARY KEY, total numeric);";
 
-const SCRIPT: &str = "SET 'squall.deploy.keep_old' = '0s';
+const SCRIPT: &str = "SET 'squall.dialect' = 'squall';
+SET 'squall.deploy.keep_old' = '0s';
 CREATE TABLE orders (
   shop INT, price DECIMAL(8, 2), pt AS PROCTIME(), place BIGINT METADATA FROM 'offset' VIRTUAL,
   ts TIMESTAMP(3), WATERMARK FOR ts AS ts - INTERVAL '1' SECOND
@@ -88,6 +89,11 @@ async fn a_script_is_applied_stored_and_edited() {
         kafka.kcat(&["-P", "-t", "orders", "-K", "="], message);
     };
     let revenue = || postgres.psql("SELECT * FROM revenue ORDER BY 1");
+
+    fs::write(folder.join("shop.sql"), script.split_once('\n').unwrap().1).unwrap();
+    let refusal = cluster.squall(&["apply", folder.to_str().unwrap()]);
+    let printed = String::from_utf8([refusal.stdout, refusal.stderr].concat()).unwrap();
+    assert!(!refusal.status.success() && printed.contains("SQ9015"), "{printed}");
 
     order(1, "100.10", "00:00:01");
     order(2, "5", "00:00:02");

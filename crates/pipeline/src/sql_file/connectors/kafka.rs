@@ -86,10 +86,10 @@ fn read_raw_key(declared: Type, options: &mut Options<'_>) -> String {
     identifier(KEY_COLUMN)
 }
 
-/// Warns of a table that Flink reads or writes in another way, unless the script has chosen a dialect.
-fn warn_of_flink(table: &Table, difference: &str, options: &mut Options<'_>) {
+/// Notes a table that Flink reads or writes in another way, unless the script has chosen a dialect.
+fn note_difference(table: &Table, difference: &str, options: &mut Options<'_>) {
     if table.may_expect_flink() {
-        options.warnings.push(format!("{difference}; for Flink's behaviour, add SET 'squall.dialect' = 'flink'"));
+        options.flink_differences.push((format!("`{}` {difference}", table.name.text), table.name.span.clone()));
     }
 }
 
@@ -146,7 +146,7 @@ pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) 
         && format.name == "text"
         && declared.is_binary_in_raw()
     {
-        warn_of_flink(table, "reads a raw number as text, where Flink reads it in binary", options);
+        note_difference(table, "reads a raw number as text, where Flink reads it in binary", options);
         if declared.is_as_flink {
             options.set("format", "bytes");
             reading.expressions.insert(column.name.text.clone(), raw_value(&column.field(), *declared));
@@ -242,7 +242,7 @@ fn read_metadata(table: &Table, column: &Column, reading: &mut Reading, options:
             ("headers_column", declared.data_type)
         }
         "headers" => {
-            warn_of_flink(table, "reads its headers as JSON, so a cast of one to STRING has quotes", options);
+            note_difference(table, "reads its headers as JSON, so a cast of one to STRING has quotes", options);
             ("headers_column", DataType::Json)
         }
         "key" => {
@@ -305,7 +305,7 @@ pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) ->
             options.refuse(&key.span, format!("the metadata `{}` cannot be written", key.text), "add VIRTUAL");
         }
         if key.text == "headers" {
-            warn_of_flink(table, "writes headers of bytes as base64", options);
+            note_difference(table, "writes headers of bytes as base64", options);
         }
         options.set(&format!("{}_column", key.text), &column.name);
         writing.columns.iter_mut().filter(|it| it.name == column.name.text).for_each(|it| {
@@ -319,7 +319,7 @@ pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) ->
         && format.name == "text"
         && declared.is_binary_in_raw()
     {
-        warn_of_flink(table, "writes a raw number as text, where Flink writes it in binary", options);
+        note_difference(table, "writes a raw number as text, where Flink writes it in binary", options);
         if declared.is_as_flink {
             options.set("format", "bytes");
             for output in &mut writing.columns {
@@ -354,7 +354,7 @@ fn key_encoding(table: &Table, key: &Key<'_>, format: &Format, options: &mut Opt
         } else if declared.data_type.is_decimal() || matches!(declared.data_type, DataType::Float | DataType::Timestamp)
         {
             let difference = format!("can write `{}` in its keys in another form than Flink does", column.name.text);
-            warn_of_flink(table, &difference, options);
+            note_difference(table, &difference, options);
         }
     }
     if !table.is_as_flink() {

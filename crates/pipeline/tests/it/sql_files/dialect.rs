@@ -1,6 +1,8 @@
 //! Scripts in Flink's dialect. The tests of `squall-operators` compare these expressions and bytes with Flink itself.
 
+use squall_control::edit::{Choices, OpenChoices, PLAN, Plan, review};
 use squall_pipeline::script_in_dialect;
+use squall_types::topology::Topology;
 
 use super::results::{CSV_IN, CSV_OUT, run};
 use super::{KAFKA, compile, parse, topic, valid};
@@ -41,7 +43,7 @@ fn a_chosen_dialect_is_stored_with_the_script() {
 }
 
 #[test]
-fn each_difference_is_reported_until_a_dialect_is_chosen() {
+fn each_difference_is_refused_until_a_dialect_is_chosen() {
     let sink = format!(
         "CREATE TABLE o (k STRING, ts TIMESTAMP(3), total DOUBLE, PRIMARY KEY (k, ts) NOT ENFORCED)
          WITH ({}, 'key.format' = 'json', 'value.format' = 'json');",
@@ -49,18 +51,44 @@ fn each_difference_is_reported_until_a_dialect_is_chosen() {
     );
     let query = "INSERT INTO o SELECT CONCAT(k, 'x'), ts, AVG(n) FROM s WHERE ROUND(n) > 1 GROUP BY CONCAT(k, 'x'), ts";
     let script = topic("", "") + &sink + query;
-    let warnings = |text: &str| valid(text).outline().warnings;
+    let problems = |text: &str| {
+        let problems = valid(text).require_choices().err().map_or_default(|invalid| invalid.problems().to_vec());
+        Vec::from_iter(problems.into_iter().map(|it| it.message + &it.help.unwrap_or_default()))
+    };
 
-    let found = warnings(&script);
-    for expected in ["CONCAT(k, 'x')", "AVG(n)", "ROUND(n)", "`ts` in its keys", "--dialect"] {
-        assert_eq!(found.iter().filter(|warning| warning.contains(expected)).count(), 1, "{expected}: {found:#?}");
+    let found = problems(&script);
+    for (expected, places) in
+        [("CONCAT(k, 'x')", 2), ("AVG(n)", 1), ("ROUND(n)", 1), ("`ts` in its keys", 1), ("--dialect", 1)]
+    {
+        assert_eq!(found.iter().filter(|problem| problem.contains(expected)).count(), places, "{expected}: {found:#?}");
     }
     assert_eq!(found.len(), 5, "{found:#?}");
 
     for dialect in ["flink", "squall"] {
-        assert_eq!(warnings(&format!("SET 'squall.dialect' = '{dialect}'; {script}")), [""; 0]);
+        assert_eq!(problems(&format!("SET 'squall.dialect' = '{dialect}'; {script}")), [""; 0]);
     }
-    assert_eq!(warnings(&(topic("", "type = 'source'") + "SELECT CONCAT(k, 'x') FROM s")), [""; 0]);
+    assert_eq!(problems(&(topic("", "type = 'source'") + "SELECT CONCAT(k, 'x') FROM s")), [""; 0]);
+    assert_eq!(problems(&(topic("", "") + "SELECT k FROM s WHERE n > 1")), [""; 0]);
+    assert_eq!(problems("CREATE TABLE s (n INT, k STRING) WITH ('connector' = 'datagen'); SELECT * FROM s"), [""; 0]);
+    assert_eq!(problems(&(topic("m AS n / 2", "") + "SELECT m FROM s")).len(), 1);
+    assert!(problems(&(topic("", "") + "SELECT k, RANK() OVER (ORDER BY n) AS r FROM s"))[0].contains("ORDER BY n"));
+}
+
+#[test]
+fn a_released_script_continues_without_a_dialect() {
+    let script = topic("", "") + "SELECT EXTRACT(MINUTE FROM ts) / 15 * 15 AS quarter FROM s";
+    let plan = |text: &str| {
+        let topology: Topology = serde_json::from_value(compile(text).deployment.description).unwrap();
+        PLAN.get(&topology.config).unwrap()
+    };
+    let released = Plan { open_choices: OpenChoices::default(), ..plan(&script) };
+
+    let upgraded = review(&released, &plan(&script), Choices::default()).unwrap();
+    assert!(upgraded.warnings().concat().contains("names no dialect"));
+
+    let chosen = plan(&format!("SET 'squall.dialect' = 'squall'; {script}"));
+    let chosen = review(upgraded.plan(), &chosen, Choices::default()).unwrap();
+    assert!(chosen.is_unchanged && chosen.warnings().is_empty());
 }
 
 #[test]
