@@ -1,11 +1,16 @@
 //! Decides what each component does with rows that are out of order or follow a pause.
 
+use std::collections::BTreeMap;
+
 use squall::{EventTime, OnLate};
 use squall_operators::computed_event_time;
 use squall_sql::Query;
+use squall_sql::physical::PhysicalNode;
 
+use crate::clock::is_live;
 use crate::keys::{ErrorPolicy, EventTimeKeys, LatePolicy};
 use crate::model::{Component, Kind, Pipeline};
+use crate::plan::Retractions;
 
 /// Returns the spout that feeds a query through a line of queries, and those queries in order, including this one.
 pub(crate) fn origin<'a>(components: &'a [Component], bolt: &'a Component) -> Option<(&'a Component, Vec<&'a Query>)> {
@@ -29,6 +34,12 @@ pub(crate) fn is_timed_by_arrival(components: &[Component], spout: &Component) -
     components.iter().any(|it| matches!(&it.kind, Kind::Query { query, .. } if query.is_timed_by_arrival(&spout.id)))
 }
 
+/// Returns `true` for a query that emits a result when event time passes the end of a window.
+pub(crate) fn closes_windows(component: &Component) -> bool {
+    let Kind::Query { query, .. } = &component.kind else { return false };
+    query.lowered().nodes.iter().any(PhysicalNode::closes_windows)
+}
+
 fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
     time.idle_after = keys.idle_after.map_or(time.idle_after, |after| after.0);
     time.max_future = keys.max_future.map_or(time.max_future, |limit| limit.0);
@@ -37,8 +48,48 @@ fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
 }
 
 impl Pipeline {
-    /// Returns the event time of a spout: its own, or the one that a query computes from its rows.
+    /// Returns the event time with which a spout runs.
     pub(crate) fn event_time_of(&self, spout: &Component) -> Option<EventTime> {
+        let time = self.declared_time_of(spout)?;
+        let waits = self.cause_of_waiting(spout, &Retractions::of(self)).is_some();
+        Some(if waits { time.advance_when_idle(false) } else { time })
+    }
+
+    /// Returns the reason why the clock must not advance an idle spout's event time, unless the file decides that.
+    ///
+    /// A producer may only have stalled, so the clock may close a window only if its result can be corrected.
+    pub(crate) fn cause_of_waiting(&self, spout: &Component, retractions: &Retractions) -> Option<String> {
+        let Kind::Source { keys: own, .. } = &spout.kind else { return None };
+        let computes_time = |bolt: &&Component| computed(&self.components, bolt).is_some_and(|it| it.0.id == spout.id);
+        let keys = spout.event_time().or_else(|| self.components.iter().find(computes_time)?.event_time())?;
+
+        // The rows after a pause have later arrival times, so they belong to no closed window.
+        let is_arrival = own.arrival_column.as_ref() == Some(&keys.field);
+        if keys.advance_when_idle.is_some() || is_arrival || !is_live(spout) {
+            return None;
+        }
+
+        let diverts = self.declared_time_of(spout)?.on_late == OnLate::Divert;
+        let is_fed = |bolt: &&Component| self.upstream(bolt).any(|it| it.id == spout.id);
+        self.components.iter().filter(|it| closes_windows(it)).filter(is_fed).find_map(|bolt| {
+            let cause = if diverts {
+                format!("`{}` diverts late rows", spout.id)
+            } else {
+                retractions.cause_of_drops(self, bolt)?
+            };
+            Some(format!("`{}` could not correct a window, because {cause}", bolt.id))
+        })
+    }
+
+    /// Returns the cause for each spout whose windows wait for its next rows.
+    pub(crate) fn waiting_sources(&self) -> BTreeMap<String, String> {
+        let retractions = Retractions::of(self);
+        let with_cause = |spout: &Component| Some((spout.id.clone(), self.cause_of_waiting(spout, &retractions)?));
+        self.components.iter().filter_map(with_cause).collect()
+    }
+
+    /// Returns the event time that the file gives a spout: its own, or the one that a query computes from its rows.
+    pub(crate) fn declared_time_of(&self, spout: &Component) -> Option<EventTime> {
         if let Kind::Source { keys, .. } = &spout.kind
             && let Some(column) = keys.arrival_column.as_ref().filter(|_| is_timed_by_arrival(&self.components, spout))
         {

@@ -255,7 +255,7 @@ pub(crate) struct EventTimeKeys {
     /// their arrival time. Defaults to `"1h"`.
     pub max_future: Option<Period>,
     /// Whether event time follows the clock while all input is idle, so that the last window closes. Defaults to
-    /// `true`.
+    /// `true` if every window's readers can take a correction.
     pub advance_when_idle: Option<bool>,
     /// With `forward`, a row behind the watermark flows on, and only a bolt that cannot use it drops it. `fail` also
     /// makes it an error if that row reaches no sink. With `divert`, the source sends it to `NAME.late`. Defaults to

@@ -124,7 +124,7 @@ impl Pipeline {
             bounded: self.components.iter().all(|it| it.is_bounded),
             checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
-            warnings: crate::warnings::of(self, &retractions),
+            warnings: crate::warnings::of(self),
             is_script: self.is_script(),
             reads_stdin: self.components.iter().any(Component::reads_stdin),
             writes_stdout: self.components.iter().any(Component::writes_stdout),

@@ -4,19 +4,17 @@ use squall_sql::physical::{Operator, Window};
 
 use crate::check::templates;
 use crate::model::{Component, Kind, Pipeline};
-use crate::plan::Retractions;
 
 /// One day in microseconds.
 const DAY: i64 = 86_400_000_000;
 
 /// Returns the warnings that `squall check` and `squall run` print.
-pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> {
+pub(crate) fn of(pipeline: &Pipeline) -> Vec<String> {
     let mut warnings = templates::warnings(pipeline);
     warnings.extend_from_slice(&pipeline.file_warnings);
 
     for component in &pipeline.components {
         warnings.extend(ignored_order(component));
-        warnings.extend(stalled_producer(pipeline, retractions, component));
         warnings.extend(partial_ttl(component));
         warnings.extend(open_windows(component));
         warnings.extend(daily_window(component));
@@ -50,19 +48,6 @@ fn ignored_order(component: &Component) -> Option<String> {
     component.ignores_order().then(|| {
         format!("ORDER BY in `{id}` has no effect, because a stream can only be sorted by time; sort where it is read")
     })
-}
-
-/// Warns of a window that idleness closes for good, unless the file has chosen that.
-fn stalled_producer(pipeline: &Pipeline, retractions: &Retractions, component: &Component) -> Option<String> {
-    let cause = retractions.cause_of_drops(pipeline, component)?;
-    let has_default = |it: &&Component| it.event_time().is_some_and(|keys| keys.advance_when_idle.is_none());
-    let timed = pipeline.upstream(component).find(has_default)?;
-
-    Some(format!(
-        "if a producer stalls, `{}` closes its window and drops the remaining rows as late, because {cause}; in the \
-         event_time of `{}`, set advance_when_idle = false to wait, or true to accept this",
-        component.id, timed.id
-    ))
 }
 
 /// Warns of a join or a Top N whose state can grow although its query has a `ttl`.

@@ -6,6 +6,7 @@ use squall_control::{Deployed, Lifecycle, State};
 use squall_proto::live::declared_name;
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName};
+use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Kind};
 use squall_types::{Mark, Timestamp, codes};
 
@@ -51,6 +52,35 @@ pub(crate) fn explain(state: &State, view: &View, name: &TopologyName) -> Vec<St
         lines.extend(holds.iter().filter(|hold| hold.overtaken_by.is_none() || !is_active).map(Hold::describe));
     }
     lines
+}
+
+/// Returns a note for each idle source whose last windows stay open until it has more rows.
+pub(crate) fn waiting_windows(state: &State, view: &View) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (topology, reports) in by_version(state, view, None) {
+        let plan = topology.shape().checked().topology().config.get(PLAN.key());
+        let Some(sources) = plan.and_then(|plan| plan["waiting_sources"].as_object()) else { continue };
+
+        for (source, cause) in sources {
+            if topology.lifecycle() == Lifecycle::Active && has_fallen_idle(source, &reports) {
+                notes.push(printable(&format!(
+                    "{}: `{source}` is idle, and its last windows wait for more rows: {}; to close them by the clock, \
+                     set advance_when_idle = true",
+                    topology.name(),
+                    cause.as_str().unwrap_or_default()
+                )));
+            }
+        }
+    }
+    notes
+}
+
+/// Returns `true` if a source has had rows, and all its tasks are idle.
+fn has_fallen_idle(source: &str, reports: &[&ComponentReport]) -> bool {
+    let tasks = reports.iter().filter(|report| report.component == source).flat_map(|report| &report.task_times);
+    let times = Vec::from_iter(tasks.map(|task| task.event_time.unwrap_or_default()));
+
+    times.iter().all(|time| time.idle) && times.iter().any(|time| time.watermark.is_some())
 }
 
 /// Groups the reports by topology version. An upgrade runs two versions side by side.

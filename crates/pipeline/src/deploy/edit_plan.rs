@@ -26,6 +26,7 @@ impl Pipeline {
             sql_revision: self.effective_revision().number(),
             outdated: self.outdated(),
             open_choices: self.open_choices(),
+            waiting_sources: self.waiting_sources(),
             has_facts: true,
             implies_results: !self.omits_results,
             options: Some(self.hash_of_options()),

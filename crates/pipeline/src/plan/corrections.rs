@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use squall::{DataType, OnLate};
 use squall_operators::{Corrections, ResultInput, additive_columns, additive_columns_through, can_complete};
-use squall_sql::physical::{Operator, PhysicalNode};
+use squall_sql::physical::Operator;
 
 use crate::clock::is_live;
+use crate::event_time::closes_windows;
 use crate::model::{Component, Kind, Pipeline};
 
 impl Pipeline {
@@ -60,9 +61,9 @@ impl Pipeline {
 
     /// Returns `true` if a component has windows that can get more rows after idleness has closed them.
     pub(super) fn can_reopen(&self, component: &Component) -> bool {
-        let can_be_idle =
-            |it: &Component| is_live(it) && self.event_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward);
-        matches!(&component.kind, Kind::Query { query, .. } if query.lowered().nodes.iter().any(PhysicalNode::closes_windows))
-            && self.upstream(component).any(can_be_idle)
+        let can_be_idle = |it: &Component| {
+            is_live(it) && self.declared_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward)
+        };
+        closes_windows(component) && self.upstream(component).any(can_be_idle)
     }
 }

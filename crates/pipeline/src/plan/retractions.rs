@@ -49,10 +49,10 @@ impl Retractions {
     pub fn describe(&self, pipeline: &Pipeline, component: &Component) -> Option<String> {
         pipeline.can_reopen(component).then_some(())?;
         if let Some(cause) = self.cause_of_drops(pipeline, component) {
-            let mut times = pipeline.upstream(component).filter_map(Component::event_time).peekable();
-            let waits = times.peek().is_some() && times.all(|keys| keys.advance_when_idle == Some(false));
-            let advice = if waits {
-                "only a file or partition that pauses for idle_after while others continue can cause this"
+            let mut times = pipeline.upstream(component).filter_map(|it| pipeline.event_time_of(it));
+            let advice = if times.all(|time| !time.advance_when_idle) {
+                "it therefore waits for a producer that stalls, and only a file or partition that pauses for idle_after \
+                 while others continue can cause this"
             } else {
                 "to wait instead, set advance_when_idle = false and a longer idle_after"
             };

@@ -7,23 +7,26 @@ const UPSERT: &str =
     "type = 'postgres'\nurl = 'postgres://db/x'\ntable = 't'\nkey = ['k', 'window_start']\ninput = 'q'";
 
 #[test]
-fn check_warns_of_a_window_that_drops_the_rows_of_a_stalled_producer() {
-    let warnings = |file: &str| valid(file, &[]).outline().warnings;
+fn the_clock_closes_only_a_window_that_can_be_corrected() {
+    let waiting = |file: &str| valid(file, &[]).plan().unwrap().waiting_sources;
     let bounded = with_query(&COUNT.replace("count(*)", "avg(n)"), "");
     let live = bounded.replace("in.jsonl\"", "in.jsonl\"\nfollow = true");
-    assert!(warnings(&live)[0].contains("event_time of `s`, set advance_when_idle = false"));
+    let sums = live.replace("avg(n)", "sum(n)");
+
+    assert!(waiting(&live)["s"].contains("`out` cannot remove a result"));
+    assert!(waiting(&sums.replace("max_delay", "on_late = 'divert', max_delay"))["s"].contains("diverts late rows"));
+    assert_eq!(valid(&live, &[]).outline().warnings, [""; 0]);
 
     for file in [
         &bounded,
-        &live.replace("avg(n)", "sum(n)"),
+        &sums,
         &live.replace("type = \"stdout\"\ninput = \"q\"", UPSERT),
+        &live.replace(", at = \"timestamp\" }", " }\narrival_column = 'at'"),
         &live.replace("max_delay", "advance_when_idle = false, max_delay"),
         &live.replace("max_delay", "advance_when_idle = true, max_delay"),
-        include_str!("../../../../examples/traffic.toml"),
-        include_str!("../../../../examples/trending.toml"),
         include_str!("../../../../examples/kafka-to-postgres.toml"),
     ] {
-        assert_eq!(warnings(file), [""; 0], "{file}");
+        assert!(waiting(file).is_empty(), "{file}");
     }
 }
 
@@ -40,7 +43,7 @@ fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     assert!(behaviour(COUNT, "", view).contains("complete for readers with a key"));
     assert!(behaviour(COUNT, "", "[bolt.r]\nsql = 'SELECT k, sum(n) FROM q GROUP BY k'").contains("totals add up"));
     for (sql, rest) in [(&*average, ""), (COUNT, "[bolt.r]\nsql = 'SELECT k FROM q WHERE n > 5'")] {
-        assert!(behaviour(sql, "", rest).contains("advance_when_idle = false"), "{sql} {rest}");
+        assert!(behaviour(sql, "", rest).contains("waits for a producer that stalls"), "{sql} {rest}");
     }
     let (having, sessions) = (format!("{COUNT} HAVING count(*) < 5"), COUNT.replace("TUMBLE", "SESSION"));
     let rank = "row_number() OVER (PARTITION BY window_end ORDER BY count(*))";

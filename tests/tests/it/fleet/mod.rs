@@ -5,6 +5,7 @@ mod apply;
 mod backups;
 mod bucket;
 mod compile;
+mod defaults;
 mod killed;
 mod mistakes;
 mod nodes;

@@ -109,6 +109,15 @@ impl ClusterService {
     }
 }
 
+/// Returns the remarks on pipelines that do not affect their health.
+fn notes(known: &ClusterSnapshot<'_>, sees_text: bool) -> Vec<String> {
+    let mut notes = crate::health::outdated::notes(known.state, sees_text);
+    if let Some(view) = known.view {
+        notes.extend(crate::health::components::waiting_windows(known.state, view));
+    }
+    notes
+}
+
 #[tonic::async_trait]
 impl Cluster for ClusterService {
     type WatchStream = Events;
@@ -121,7 +130,7 @@ impl Cluster for ClusterService {
         let status = |known: &ClusterSnapshot<'_>| v1::StatusResponse {
             scaling: known.view.map_or_default(|view| scaling::notable(known.state, view, sees_rows)),
             workers_wanted: known.view.map_or(0, |view| view.workers_wanted(known.state)),
-            notes: crate::health::outdated::notes(known.state, sees_text),
+            notes: notes(known, sees_text),
             ..known.status()
         };
         let mut status = self.with_snapshot(&context, status).await?;
