@@ -188,7 +188,7 @@ impl TopologyArgs {
     fn continues(&self) -> pipeline::Continues {
         match self.from.path() {
             _ if self.edit.rebuild().is_some() => pipeline::Continues::Nothing,
-            Some(_) => pipeline::Continues::Savepoint(self.from.plan()),
+            Some(_) => pipeline::Continues::Savepoint(self.from.plan().map(Box::new)),
             None if self.update => pipeline::Continues::Update,
             None => pipeline::Continues::Nothing,
         }

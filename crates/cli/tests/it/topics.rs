@@ -1,9 +1,9 @@
 //! Commands that read Kafka.
 
 use serde_json::json;
-use squall_test_servers::{Kafka, SchemaRegistry};
+use squall_test_servers::{Kafka, Postgres, SchemaRegistry, wait_for};
 
-use crate::pipeline::{Folder, column};
+use crate::pipeline::{Folder, Running, column};
 use crate::sql::{output, sql};
 
 #[test]
@@ -72,4 +72,43 @@ fn a_change_that_matches_no_row_is_reported() {
 
     assert!(run(r#"{"op":"d","before":{"n":1}}"#).contains("SQ9014"));
     assert!(!run(r#"{"op":"c","after":{"n":1}}"#).contains("SQ9014"));
+}
+
+#[test]
+fn a_lookup_waits_for_the_backlog_of_a_topic_and_for_a_snapshot() {
+    let kafka = Kafka::start();
+    kafka.create_topic("owners", 2);
+    let owners = Vec::from_iter((1..=100).map(|id| json!({ "id": id, "owner": "ann" }).to_string()));
+    kafka.kcat(&["-P", "-t", "owners"], owners.join("\n"));
+
+    let postgres = Postgres::start();
+    postgres.psql("CREATE TABLE sites (id int PRIMARY KEY, site text)");
+    postgres.psql("INSERT INTO sites SELECT n, 'oslo' FROM generate_series(1, 100) AS n");
+
+    let file = format!(
+        r#"name = "t"
+        source.orders = {{ type = "file", path = "orders.jsonl", follow = true, fields = {{ id = "int" }} }}
+        source.topic = {{ type = "kafka", brokers = "{}", topic = "owners", fields = {{ id = "int", owner = "text" }} }}
+        source.sites = {{ type = "postgres-cdc", url = "{}", table = "sites", key = ["id"], fields = {{ id = "int", site = "text" }} }}
+        bolt.owners.sql = "SELECT id, max(owner) AS owner FROM topic GROUP BY id"
+        bolt.owned.sql = "SELECT o.id, a.owner FROM orders o LEFT JOIN owners FOR SYSTEM_TIME AS OF proctime() a ON a.id = o.id"
+        bolt.sited.sql = "SELECT o.id, s.site FROM orders o LEFT JOIN sites FOR SYSTEM_TIME AS OF proctime() s ON s.id = o.id"
+        sink.with_owner = {{ type = "file", input = "owned", path = "owned.jsonl" }}
+        sink.with_site = {{ type = "file", input = "sited", path = "sited.jsonl" }}"#,
+        kafka.brokers(),
+        postgres.url()
+    );
+    let orders = Vec::from_iter((1..=100).map(|id| json!({ "id": id }).to_string())).join("\n") + "\n";
+
+    for command in ["run t.toml", "run t.toml --state state"] {
+        let folder = Folder::with(&[("t.toml", &file), ("orders.jsonl", &orders)]);
+        let _run = Running(folder.command(command).spawn().unwrap());
+
+        let read = |name: &str| std::fs::read_to_string(folder.path(name)).unwrap_or_default();
+        let joined = wait_for("all orders", || {
+            let joined = read("owned.jsonl") + &read("sited.jsonl");
+            if joined.matches('\n').count() == 200 { Ok(joined) } else { Err(joined) }
+        });
+        assert_eq!((joined.matches("ann").count(), joined.matches("oslo").count()), (100, 100), "{command}");
+    }
 }

@@ -10,6 +10,7 @@ mod api;
 mod batch;
 mod change;
 mod erased;
+mod first_load;
 mod intake;
 mod lost;
 mod marks;

@@ -51,6 +51,10 @@ impl Rewindable for Task {
             self.splits.restored_histories.extend(history.clone().map(|history| (id.clone(), history)));
         }
 
+        if !self.splits.restored.is_empty() {
+            self.first_load = None;
+        }
+
         // Releases before 0.4 recorded neither a plan nor the end of a snapshot.
         let manifest = self.shared.participant.as_ref().and_then(|it| it.generation().manifest.as_ref());
         let is_released = manifest.is_some_and(|manifest| manifest.plan.is_none());
@@ -65,6 +69,10 @@ impl Rewindable for Task {
     }
 
     fn open_transaction(&self) -> Option<u64> {
+        if self.is_in_first_load() {
+            // A barrier is reported as waiting for a source only with a count above zero.
+            return Some(self.barrier.as_ref().map_or(0, |barrier| barrier.records).max(1));
+        }
         self.barrier.as_ref().filter(|barrier| !barrier.in_transaction.is_empty()).map(|barrier| barrier.records)
     }
 

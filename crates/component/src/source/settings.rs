@@ -164,6 +164,11 @@ pub struct SourceSettings {
     /// Whether a run may read new records after an earlier run has checkpointed the end of the input. Set it only if no
     /// bolt closes windows, because the final watermark would have closed them for good. Defaults to `false`.
     pub continues_after_end: bool,
+    /// Whether the first barrier waits until each split has [caught up](super::SourceCollector::caught_up), finished or
+    /// committed a transaction. It applies only without saved positions. Defaults to `false`.
+    ///
+    /// Set it on the right side of a join `AS OF proctime()`, if the source gets there without a checkpoint.
+    pub loads_first: bool,
     /// Whether the stream of rejected records also has the columns `bytes` and `key`. Defaults to `false`.
     pub rejected_bytes: bool,
     /// Decodes the kept records that a pipeline resends. Without it, they cannot be resent.
@@ -183,6 +188,7 @@ impl Default for SourceSettings {
             rewind,
             arrival_field: None,
             continues_after_end: false,
+            loads_first: false,
             rejected_bytes: false,
             redecoder: None,
         }

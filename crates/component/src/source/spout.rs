@@ -68,7 +68,10 @@ impl Spout for SourceSpout {
     }
 
     fn activate(&mut self) {
-        self.task.iter_mut().for_each(|task| task.draining = false);
+        if let Some(task) = &mut self.task {
+            task.draining = false;
+            task.begin_first_load();
+        }
     }
 
     fn drain(&mut self) -> bool {

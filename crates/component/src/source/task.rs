@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::align::Aligner;
 use super::api::{Reports, SourceEvent, SplitGauges};
 use super::erased::{DynSource, Position};
+use super::first_load::FirstLoad;
 use super::intake::{Cursor, Intake, Times};
 use super::pieces::Pieces;
 use super::rate::Permit;
@@ -82,6 +83,7 @@ pub(super) struct Task {
     pub limits: Option<Limits>,
     /// Whether the source has ended its first transaction, which is its snapshot.
     pub has_loaded: bool,
+    pub first_load: Option<FirstLoad>,
     pub reports: Reports<Position>,
     pub aligner: Aligner,
     /// The batch that is partly read.
@@ -150,6 +152,7 @@ impl Task {
             splits: Splits::new(shared.clone(), context),
             limits: None,
             has_loaded: false,
+            first_load: settings.loads_first.then(|| FirstLoad::new(context)),
             shared,
             index: context.task_index(),
             clock: context.clock(),
@@ -207,6 +210,7 @@ impl Task {
         }
         let polled_ns = self.may_poll().then(|| self.poll(now_ns));
         let mut wake_ns = self.emit(now_ns, out);
+        self.update_first_load();
         // If the source was not polled but may be now, call again at once, because this call may have consumed its
         // wake-up.
         wake_ns = wake_ns.min(polled_ns.unwrap_or(if self.may_poll() { now_ns } else { u64::MAX }));
@@ -254,7 +258,7 @@ impl Task {
 
     /// Returns `true` if a fatal error or a barrier keeps the task from reading.
     pub fn is_held(&self) -> bool {
-        self.halted || self.barrier.as_ref().is_some_and(Barrier::is_holding)
+        self.halted || self.barrier.as_ref().is_some_and(Barrier::is_holding) && !self.is_in_first_load()
     }
 
     fn may_poll(&self) -> bool {
@@ -435,6 +439,9 @@ impl Task {
         {
             self.barrier.iter_mut().filter(|_| end.commits).for_each(|it| _ = it.in_transaction.remove(&end.split));
             self.has_loaded |= end.commits;
+            if end.commits {
+                self.mark_loaded(end.split);
+            }
             self.unacked_bytes += end.bytes;
             self.shared.unacked_bytes.fetch_add(end.bytes, Relaxed);
             self.window.push(run, watermark, Some(end));
@@ -453,6 +460,10 @@ impl Task {
 
     fn take_report(&mut self, now_ns: u64) {
         let Some((split, event)) = self.next_report() else { return };
+        if matches!(event, SourceEvent::CaughtUp | SourceEvent::Gone | SourceEvent::Finished) {
+            self.mark_loaded(split);
+        }
+
         let fields = self.intake.width() - usize::from(self.settings.arrival_field.is_some());
         match event {
             SourceEvent::Batch(_, batch) if !batch.is_empty() && batch.width() != fields => {

@@ -39,6 +39,7 @@ impl Builder<'_> {
             let mut settings = self.source_settings(spout).replay(false);
             settings.rate = members.iter().filter_map(|it| it.2).reduce(f64::min);
             settings.event_time = self.pipeline.event_time_of(spout);
+            settings.loads_first = !is_test && members.iter().any(|it| self.pipeline.loads_first(it.0));
             if let Target::Test(fixture) = self.target {
                 fixture.add_upserts(&mut self.topology, (spout.id.as_str(), source.as_str()), settings, schema);
             } else {

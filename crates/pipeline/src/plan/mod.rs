@@ -5,6 +5,7 @@
 //! each component reads its inputs, and from that the physical plan of each query. The builder only instantiates the result.
 
 mod corrections;
+mod first_loads;
 mod reading;
 mod refresh;
 mod retractions;

@@ -14,6 +14,7 @@ mod deploy;
 mod docs;
 mod edits;
 mod event_time;
+mod first_load;
 mod fixtures;
 mod held;
 #[cfg(feature = "onnx")]

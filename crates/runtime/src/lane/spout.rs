@@ -210,7 +210,8 @@ impl Head for SpoutHead {
             Due::At(ns) | Due::After(ns) if head.may_emit(&**cell, &lane.control) => Some(ns),
             _ => None,
         });
-        let barrier_ns = lane.control.barriers.as_ref().and_then(|barriers| barriers.next_ns(head.barrier));
+        let barriers = lane.control.barriers.as_ref().filter(|_| !head.awaits_commit);
+        let barrier_ns = barriers.and_then(|barriers| barriers.next_ns(head.barrier));
         let next_ns =
             calls.chain(barrier_ns).chain(deadline_ns).chain(head.quiesce_by_ns).chain(head.next_deadline()).min();
         head.inbox.wait(next_ns.map(|ns| lane.chain.run.clock.instant(ns)), true).await;

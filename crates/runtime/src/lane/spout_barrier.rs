@@ -56,6 +56,13 @@ impl Lane<SpoutHead> {
         if due <= Some(self.head.barrier) {
             return false;
         }
+
+        // Without checkpoints, a source delays barriers only during its first load.
+        self.head.awaits_commit = self.head.cells.iter_mut().any(|cell| cell.open_transaction().is_some());
+        if self.head.awaits_commit {
+            return false;
+        }
+
         self.head.barrier += 1;
         self.pass_mark(Mark::Barrier(self.head.barrier)).await;
         self.control.barriers.iter().for_each(|barriers| barriers.sent(self.head.barrier));
