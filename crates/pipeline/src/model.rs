@@ -57,11 +57,13 @@ pub struct Pipeline {
     /// The remarks on each component's queries and expressions.
     pub(crate) notes: BTreeMap<String, Notes>,
     pub(crate) original: Original,
+    pub(crate) findings: crate::choices::Findings,
     /// The warnings about the whole file, such as those from the translation of a script.
     pub(crate) file_warnings: Vec<String>,
 }
 
 /// The arguments from which a pipeline was parsed.
+#[derive(Clone)]
 pub(crate) struct Original {
     pub file: String,
     pub contents: Vec<u8>,

@@ -126,6 +126,7 @@ fn values_are_built_and_cast() {
 #[test]
 fn a_sql_file_declares_nested_sources_and_sinks() {
     let script = "
+        SET 'squall.dialect' = 'squall';
         CREATE TABLE orders (id INT, `user` ROW<name STRING>, items ARRAY<ROW<sku STRING, price DECIMAL(5, 2)>>,
           stock MAP<STRING, INT>, buyer AS `user`.name)
           WITH ('connector' = 'filesystem', 'path' = 'orders.jsonl', 'format' = 'json');

@@ -11,6 +11,7 @@ use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput, Writes};
 use squall_types::topology::settings;
 
 use super::facts::{Facts, Initial, Start, is_default};
+use super::open_choices::OpenChoices;
 use super::positions::ServerPosition;
 use super::released;
 
@@ -46,6 +47,12 @@ pub struct Plan {
     /// Describes the results that a later revision would correct.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outdated: Vec<String>,
+    /// The choices that the file leaves open.
+    #[serde(skip_serializing_if = "is_default")]
+    pub open_choices: OpenChoices,
+    /// The sources whose event time stops while they are idle although the file does not say so, each with the cause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waiting_sources: BTreeMap<String, String>,
     /// Whether the connectors have stated their facts. Otherwise those are supplied when the plan is read.
     #[serde(skip_serializing_if = "is_default")]
     pub has_facts: bool,

@@ -40,6 +40,8 @@ pub struct Request {
     pub sql_revision: Option<u32>,
     /// Whether that state is from a release in which materialized views had no results.
     pub omits_results: bool,
+    /// Whether that state has compared rows with `now()` only when they arrived.
+    pub keeps_arrival_filters: bool,
     /// The components that start empty all the same.
     pub reset: Vec<String>,
     /// The description of a pipeline whose text is not stored. If set, it is compiled again instead of `text`, and the

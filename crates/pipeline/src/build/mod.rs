@@ -358,6 +358,7 @@ impl Builder<'_> {
             return Ok(());
         }
         settings.arrival_field.clone_from(&keys.arrival_column);
+        settings.loads_first = self.pipeline.loads_first(component);
         if let Some(rate) = keys.rate {
             settings = settings.rate(rate);
         }
@@ -404,8 +405,8 @@ impl Builder<'_> {
         let declared = self.pipeline.tables.iter().find(|table| table.id == name)?;
         let connector = Arc::clone(&declared.connector);
         let table = squall_operators::Table::new(move || connector.load());
-        Some(match declared.keys.refresh {
-            Some(every) => table.refresh(every.0),
+        Some(match self.plan.refresh(self.pipeline, declared) {
+            Some(every) => table.refresh(every),
             None => table,
         })
     }

@@ -171,7 +171,8 @@ impl Pipeline {
         PORTABLE.write(&mut topology.config, portable.clone());
         OUTLINE.write(&mut topology.config, self.columns_setting());
         let plan = Plan { implies_results: !self.omits_results, ..parsed.edit_plan(&topology) };
-        PLAN.write(&mut topology.config, plan);
+        PLAN.write(&mut topology.config, Plan { open_choices: self.open_choices(), ..plan });
+        self.describe_clock(&mut topology.config);
 
         let guarantees = self.components.iter().filter_map(|sink| {
             let Guarantee { level, reasons } = self.guarantee(sink)?;

@@ -71,7 +71,7 @@ impl Portable {
 
 /// Returns `true` if a table's file is shipped with the topology. A copy could not be refreshed.
 pub(super) fn is_attached(table: &Table) -> bool {
-    table.connector.local_path().is_some() && !table.keys.shared && table.keys.refresh.is_none()
+    table.connector.local_path().is_some() && !table.keys.shared && table.keys.refresh_interval().is_none()
 }
 
 /// Returns the attachment name of a table's file or a schema. The extensions can select the format, so they are kept.

@@ -31,6 +31,8 @@ pub struct Submitted<'a> {
     pub sql_revision: Option<u32>,
     /// Whether that state [lacks the results](Pipeline::without_implied_results) of materialized views.
     pub omits_results: bool,
+    /// Whether that state has [compared rows with `now()` only once](Pipeline::keeping_arrival_filters).
+    pub keeps_arrival_filters: bool,
     /// The components that start empty all the same.
     pub reset: &'a [String],
 }
@@ -60,7 +62,9 @@ impl Submitted<'_> {
     /// Fails like [`Pipeline::deploy`], or if a file is missing, or a relative path has no base folder.
     pub fn compile(&self, workers: &[Worker], may_compact: bool, salt: u64) -> Result<Compiled, InvalidFile> {
         let readable = Readable::Submitted(self.files.clone());
-        let pipeline = Pipeline::parse_latest("the text", self.text.as_bytes(), self.params, readable)?;
+        let pipeline = Pipeline::parse_latest("the text", self.text.as_bytes(), self.params, &readable)?;
+        let pipeline =
+            if self.keeps_arrival_filters { pipeline.keeping_arrival_filters(self.reset)? } else { pipeline };
         let pipeline = match self.sql_revision {
             Some(revision) => pipeline.continuing(revision, self.reset)?,
             None => pipeline,
@@ -164,7 +168,8 @@ pub fn recompile(old: &Topology, files: &BTreeSet<String>) -> Result<serde_json:
     let mut topology = pipeline.describe(&portable, &pipeline)?;
 
     let implies_results = PLAN.get(&old.config).is_some_and(|plan| plan.implies_results);
-    if let Some(plan) = PLAN.get(&topology.config) {
+    if let Some(mut plan) = PLAN.get(&topology.config) {
+        plan.open_choices.inherit(PLAN.get(&old.config).unwrap_or_default().open_choices);
         PLAN.write(&mut topology.config, Plan { implies_results, ..plan });
     }
 

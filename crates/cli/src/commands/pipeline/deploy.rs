@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use squall_control::Origin;
-use squall_control::edit::Plan;
+use squall_control::edit::{ChoiceKind, OpenChoices, Plan};
 use squall_pipeline::{Attachment, Guarantee};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
@@ -46,7 +46,7 @@ pub enum Continues {
     /// That of the cluster's version, if there is one.
     Update,
     /// That of a savepoint with this plan.
-    Savepoint(Option<Plan>),
+    Savepoint(Option<Box<Plan>>),
 }
 
 /// Returns the parts of the plan that the state of the pipeline `name` fixes, or `None` without state.
@@ -58,12 +58,15 @@ async fn plan_of(state: Continues, name: &str, session: &mut Session) -> Result<
 
     let plan = match state {
         Continues::Nothing => return Ok(None),
-        Continues::Savepoint(plan) => plan,
+        Continues::Savepoint(plan) => plan.map(|plan| *plan),
         Continues::Update => match session.client.ask(call).await {
             Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => return Ok(None),
             topology => {
-                let v1::Topology { sql_revision, implies_results, .. } = topology?;
-                Some(Plan { sql_revision, implies_results, ..Plan::default() })
+                let v1::Topology { sql_revision, implies_results, description, .. } = topology?;
+                // The masters refuse the update if it leaves a choice open that the running version has made.
+                let is_complete = squall_pipeline::follows_clock_by_default(&description);
+                let open_choices = OpenChoices { is_complete, list: Vec::new() };
+                Some(Plan { sql_revision, implies_results, open_choices, ..Plan::default() })
             }
         },
     };
@@ -85,6 +88,9 @@ pub async fn prepare(
     if pipeline.follows_state()
         && let Some(plan) = plan_of(state, pipeline.name(), session).await?
     {
+        if plan.open_choices.allows(ChoiceKind::Clock) {
+            pipeline = pipeline.keeping_arrival_filters(reset)?;
+        }
         pipeline = pipeline.following(plan.sql_revision, plan.implies_results, reset)?;
     }
 

@@ -16,7 +16,7 @@ const PLAN_KEY: &str = "plan";
 
 /// Returns the pipeline in the revision of SQL that has written its state.
 pub(super) fn keep_revision(
-    pipeline: Pipeline,
+    mut pipeline: Pipeline,
     folder: Option<&Path>,
     from: &FromArgs,
     args: &EditArgs,
@@ -34,6 +34,9 @@ pub(super) fn keep_revision(
     };
 
     let plan = plan.unwrap_or_default();
+    if plan.open_choices.allows(squall_control::edit::ChoiceKind::Clock) {
+        pipeline = pipeline.keeping_arrival_filters(&args.reset)?;
+    }
     Ok(pipeline.following(plan.sql_revision, plan.implies_results, &args.reset)?)
 }
 

@@ -134,6 +134,7 @@ pub(super) fn run_once(
         false => pipeline.local(options.cores, resumes)?,
     };
     if !resumes {
+        pipeline.require_choices()?;
         pipeline.add_required_checkpoints(&mut topology);
     }
     let review = super::resume::continue_from(args.state.as_deref(), &args.from, &args.edit, &mut topology)?;

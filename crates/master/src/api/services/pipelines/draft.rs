@@ -169,6 +169,14 @@ impl Draft {
         // A repeated request finds the pipeline that it has created.
         let savepoint = savepoint.filter(|_| existing.is_none());
 
+        if existing.is_none()
+            && savepoint.is_none()
+            && let Some(choice) = plan_of(&topology).open_choices.list.pop()
+        {
+            let code = squall_control::edit::OpenChoice::CODE;
+            return Err(Fault::new(tonic::Code::InvalidArgument, code, choice.cause, choice.next_step));
+        }
+
         let of_existing = existing.as_ref().map(|it| plan_of(it.topology.shape().checked().topology()));
         let of_state = of_existing.or(savepoint.as_ref().map(Savepoint::plan)).filter(|_| request.rebuild.is_none());
         let differs_by_state = follow_state(&mut input.request, of_state.as_ref(), &plan_of(&topology));
@@ -374,5 +382,7 @@ fn plan_of(topology: &Topology) -> Plan {
 fn follow_state(request: &mut Request, old: Option<&Plan>, new: &Plan) -> bool {
     request.sql_revision = old.map(|old| old.sql_revision).filter(|revision| *revision != new.sql_revision);
     request.omits_results = old.is_some_and(|old| !old.implies_results) && new.nodes.iter().any(|it| it.is_result);
-    request.sql_revision.is_some() || request.omits_results
+    request.keeps_arrival_filters =
+        old.is_some_and(|old| old.open_choices.allows(squall_control::edit::ChoiceKind::Clock));
+    request.sql_revision.is_some() || request.omits_results || request.keeps_arrival_filters
 }
