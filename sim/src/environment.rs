@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use squall_master::blobs::BlobDisk;
-use squall_master::{BoxFuture, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
+use squall_master::{BoxFuture, Clock, Connection, Disks, Env, Incoming, Network, Owner, Planning, Random};
 use squall_raft::{Contents, Disk, Retention, StorageError, Writer};
 use squall_tests::Rng;
 use squall_types::cluster::{MasterName, UnixMillis};
@@ -63,8 +63,8 @@ impl Network for ConnectionBreaker {
             let local = listener.local_addr()?;
             let accepted = futures_util::stream::unfold((listener, breaks), |(listener, breaks)| async {
                 let accepted = listener.accept().await;
-                let watched =
-                    accepted.and_then(|(stream, from)| Ok((Box::new(breaks.watch(stream)?) as Connection, from)));
+                let watched = accepted
+                    .and_then(|(stream, from)| Ok((Box::new(breaks.watch(stream)?) as Connection, from, Owner::Other)));
                 Some((watched, (listener, breaks)))
             });
             Ok((local, Box::pin(accepted) as Incoming))

@@ -18,7 +18,7 @@ use tonic::transport::server::Connected;
 
 use crate::certs::{Accepted, HANDSHAKE_TIMEOUT, Peer, Prefixed, Server, TlsFault};
 use crate::pending::{Origin, PendingHandshakes, PendingId};
-use crate::{BoxFuture, Connection, Incoming, chain};
+use crate::{BoxFuture, Connection, Incoming, Owner, chain};
 
 /// The maximum number of concurrent handshakes.
 const MAX_PENDING: usize = 256;
@@ -79,7 +79,7 @@ impl<F: Fn()> Acceptor<F> {
         loop {
             tokio::select! {
                 Some(connection) = self.incoming.next() => match connection {
-                    Ok((connection, from)) => self.enter(connection, from),
+                    Ok((connection, from, owner)) => self.enter(connection, from, owner),
                     Err(error) => tracing::warn!("cannot accept a connection: {error}"),
                 },
                 Some((id, from, result)) = self.handshakes.next() => {
@@ -94,13 +94,13 @@ impl<F: Fn()> Acceptor<F> {
         }
     }
 
-    fn enter(&mut self, connection: Connection, from: SocketAddr) {
+    fn enter(&mut self, connection: Connection, from: SocketAddr, owner: Owner) {
         let (id, evicted) = self.pending.enter(from.ip().into());
         if let Some(attempt) = evicted.and_then(|evicted| self.waiting.remove(&evicted)) {
             attempt.abort();
         }
         let server = self.server.clone();
-        let (attempt, handle) = abortable(async move { handshake(&server, connection, from).await });
+        let (attempt, handle) = abortable(async move { handshake(&server, connection, from, owner).await });
         self.waiting.insert(id, handle);
         self.handshakes.push(Box::pin(async move { (id, from, attempt.await) }));
     }
@@ -149,9 +149,9 @@ impl<F: Fn()> Acceptor<F> {
     }
 }
 
-async fn handshake(server: &Server, connection: Connection, from: SocketAddr) -> HandshakeResult {
+async fn handshake(server: &Server, connection: Connection, from: SocketAddr, owner: Owner) -> HandshakeResult {
     let opened = async {
-        let accepted = server.accept(connection, Some(from)).await?;
+        let accepted = server.accept(connection, Some(from)).await?.owned_by(owner);
         let opened = Prefixed::peek(accepted, PREFACE_BYTES).await.map_err(TlsFault::Broken)?;
         if opened.buffered().is_empty() { Err(TlsFault::Broken(ErrorKind::UnexpectedEof.into())) } else { Ok(opened) }
     };
@@ -247,7 +247,11 @@ mod tests {
             let (mut client_end, server_end) = tokio::io::duplex(REQUEST.len());
             client_end.write_all(payload).await.unwrap();
             client_ends.push(client_end);
-            server_ends.push(Ok((Box::new(server_end) as Connection, SocketAddr::from(([127, 0, 0, 1], 1)))));
+            server_ends.push(Ok((
+                Box::new(server_end) as Connection,
+                SocketAddr::from(([127, 0, 0, 1], 1)),
+                Owner::Other,
+            )));
         }
         let incoming: Incoming = Box::pin(futures_util::stream::iter(server_ends));
         let (refused, rejections) = tokio::sync::mpsc::unbounded_channel();

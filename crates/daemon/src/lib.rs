@@ -1,8 +1,8 @@
 //! Infrastructure shared by the master and worker daemons.
 //!
 //! This crate provides layered [configuration](config), [certificates and TLS](certs), [monitoring endpoints](http),
-//! [secret redaction](redact), [gRPC channels](Peers), hashing ([`Sha256`]) and abstractions of the host ([`Clock`],
-//! [`Random`], [`Network`]).
+//! [secret redaction](redact), [gRPC channels](Peers), [the owners of connections](Owner), hashing ([`Sha256`]) and
+//! abstractions of the host ([`Clock`], [`Random`], [`Network`]).
 //!
 //! Invariants: decisions never read the clock, the environment or randomness directly. No daemon listens in plain text
 //! on a non-loopback address unless its configuration allows it.
@@ -17,6 +17,7 @@ mod handshake;
 pub mod http;
 mod machine;
 mod memory;
+mod owner;
 mod peers;
 mod pending;
 mod probe;
@@ -31,6 +32,7 @@ pub use file::replace_file;
 pub use handshake::{ClientConnection, accept_connections};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine, Network, Random};
 pub use memory::private_memory;
+pub use owner::{Owner, RunToken};
 pub use peers::{Peers, unix_channel};
 pub use probe::Prober;
 pub use sealing::SealingKey;

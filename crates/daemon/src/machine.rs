@@ -9,6 +9,8 @@ use futures_util::Stream;
 use squall_types::cluster::UnixMillis;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::Owner;
+
 /// The wall clock.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the current time.
@@ -46,8 +48,8 @@ pub type Connection = Box<dyn Bytes>;
 /// A boxed future, for methods of trait objects.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A stream of accepted connections, each with its remote address.
-pub type Incoming = Pin<Box<dyn Stream<Item = std::io::Result<(Connection, SocketAddr)>> + Send>>;
+/// A stream of accepted connections, each with its remote address and its owner.
+pub type Incoming = Pin<Box<dyn Stream<Item = std::io::Result<(Connection, SocketAddr, Owner)>> + Send>>;
 
 /// A DNS lookup in progress.
 pub type Lookup = BoxFuture<std::io::Result<Vec<IpAddr>>>;
@@ -96,7 +98,10 @@ impl Network for Machine {
             let listener = tokio::net::TcpListener::bind(address).await?;
             let local = listener.local_addr()?;
             let accepted = futures_util::stream::unfold(listener, |listener| async move {
-                let accepted = listener.accept().await.map(|(stream, from)| (nodelay(stream), from));
+                let accepted = listener.accept().await.map(|(stream, from)| {
+                    let owner = Owner::of(&stream);
+                    (nodelay(stream), from, owner)
+                });
                 if accepted.is_err() {
                     // The usual cause is a lack of file descriptors, so wait for some to be released.
                     tokio::time::sleep(Duration::from_millis(100)).await;

@@ -44,11 +44,13 @@ impl FromRequestParts<Arc<App>> for Viewer {
 /// Returns the credentials that a request presents.
 pub(crate) fn credentials(parts: &Parts, site: &Site, requires_token: bool) -> Credentials {
     let header = parts.headers.get(AUTHORIZATION).cloned();
+    let peer = parts.extensions.get::<Peer>();
+    let requires_token = requires_token || peer.is_some_and(|peer| peer.is_other_user);
     // Without this condition, a cookie from an earlier cluster on this port would lock the viewer out.
     let cookie = || cookie(&parts.headers, site).filter(|_| requires_token).map(bearer);
     Credentials {
         authorization: header.or_else(cookie),
-        peer: parts.extensions.get::<Peer>().cloned(),
+        peer: peer.cloned(),
         hides_rows: parts.headers.contains_key(HIDE_ROWS),
     }
 }

@@ -9,6 +9,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
+use squall_daemon::RunToken;
 use squall_daemon::certs::Peer;
 use squall_proto::privacy::HIDE_ROWS;
 use squall_proto::v1;
@@ -77,6 +78,9 @@ pub trait LocalRun: Send + Sync + 'static {
 
     /// Returns the `Results` service, if the run has results.
     fn results(&self) -> Option<Grpc>;
+
+    /// Returns the token that other users of the machine need.
+    fn token(&self) -> RunToken;
 }
 
 /// An authenticated caller.
@@ -106,6 +110,15 @@ impl Credentials {
     /// Returns `true` if there is neither a token nor a certificate.
     pub fn is_anonymous(&self) -> bool {
         self.authorization.is_none() && self.peer.as_ref().is_none_or(|peer| matches!(peer.identity, Ok(None)))
+    }
+
+    /// Returns `true` if the connection belongs to a local user who needs credentials.
+    pub fn is_other_user(&self) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.is_other_user)
+    }
+
+    fn token(&self) -> Option<&str> {
+        self.authorization.as_ref()?.to_str().ok()?.rsplit(' ').next()
     }
 
     /// Adds the credentials to a request, as a gRPC server would find them.
@@ -199,10 +212,20 @@ impl Backend {
         matches!(self, Self::Cluster(gateway) if gateway.requires_token())
     }
 
+    /// Returns `true` if this caller must sign in.
+    pub(crate) fn requires_token_of(&self, caller: &Credentials) -> bool {
+        self.requires_token() || caller.is_other_user()
+    }
+
     pub(crate) fn authenticate(&self, credentials: &Credentials) -> Result<Principal, Failure> {
         match self {
             Self::Cluster(gateway) => Ok(gateway.authenticate(credentials)?),
-            Self::Local(_) => Ok(Principal { user: None, role: Role::Admin }),
+            Self::Local(run) => {
+                if credentials.is_other_user() && !run.token().accepts(credentials.token().unwrap_or_default()) {
+                    return Err(Failure::other_user());
+                }
+                Ok(Principal { user: None, role: Role::Admin })
+            }
         }
     }
 

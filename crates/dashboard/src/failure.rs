@@ -63,6 +63,12 @@ impl Failure {
         Self::new(StatusCode::CONFLICT, INVALID_REQUEST, cause, "preview the action again")
     }
 
+    pub fn other_user() -> Self {
+        let cause = "only the user who started this run, and root, can connect without its token".to_owned();
+        let next_step = "ask that user for the token that SQUALL_TOKEN had when the run started";
+        Self::new(StatusCode::UNAUTHORIZED, codes::NO_CREDENTIALS, cause, next_step)
+    }
+
     pub fn needs_operator() -> Self {
         let cause = "this request needs the operate role".to_owned();
         Self::new(StatusCode::FORBIDDEN, codes::ROLE_TOO_WEAK, cause, "use a token with the operate or admin role")

@@ -23,10 +23,16 @@ mod sse;
 mod state;
 mod types;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::Router;
+use axum::serve::IncomingStream;
+use axum::{Extension, Router};
+use squall_daemon::Owner;
+use squall_daemon::certs::Peer;
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tower::Layer as _;
 
 pub use backend::{Backend, Credentials, Gateway, Grpc, LocalRun, Principal};
 pub use openapi::openapi;
@@ -79,18 +85,24 @@ impl Dashboard {
     /// Returns only if the server fails, or if `listener` can be reached from other machines.
     pub async fn serve(
         &self,
-        listener: tokio::net::TcpListener,
+        listener: TcpListener,
         editor: Arc<dyn editor::QueryEditor>,
         token: &str,
     ) -> std::io::Result<()> {
-        use axum::serve::ListenerExt as _;
         if !listener.local_addr()?.ip().is_loopback() {
             return Err(std::io::Error::other("the query editor is served only on a loopback address"));
         }
         let router = self.router().merge(routes::editor::router(self.0.clone(), editor, token));
-        let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
+        let connections = tower::service_fn(move |stream: IncomingStream<'_, TcpListener>| {
+            // A socket without `TCP_NODELAY` still works, only more slowly.
+            let _ = stream.io().set_nodelay(true);
+
+            let peer = Peer::anonymous(Some(*stream.remote_addr()), Owner::of(stream.io()) == Owner::Other);
+            std::future::ready(Ok::<_, Infallible>(Extension(peer).layer(router.clone())))
+        });
+
         tokio::select! {
-            served = axum::serve(listener, router).into_future() => served,
+            served = axum::serve(listener, connections).into_future() => served,
             () = self.run() => Ok(()),
         }
     }

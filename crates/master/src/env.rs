@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use squall_daemon::s3::{NoS3, S3};
-pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
+pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Owner, Random};
 use squall_raft::{Contents, Disk, RedbDisk, Retention, StorageError, Writer};
 use squall_types::cluster::MasterName;
 

@@ -33,7 +33,7 @@ pub mod tokens;
 
 #[cfg(feature = "simulation")]
 pub use api::convert::link::{desired_state, slot_report};
-pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, NoS3, Planning, Random, S3};
+pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, NoS3, Owner, Planning, Random, S3};
 pub use error::NodeError;
 #[cfg(feature = "simulation")]
 pub use injected_bugs::InjectedBug;

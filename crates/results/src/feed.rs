@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use squall_component::store::{Cell, DirectoryStore, Store, StoreError, StoreFuture, Swap};
+use squall_daemon::RunToken;
 use squall_proto::internal::result_feed_client::ResultFeedClient;
 use squall_proto::internal::{AuthenticateRequest, FedPipeline, FeedUpdate, ReportIssuesRequest, WatchFeedRequest};
 use squall_proto::{MAX_RESPONSE_BYTES, v1};
@@ -39,6 +40,9 @@ pub trait Feed: Send + Sync + 'static {
 
     /// Returns the results that a token may read. It is empty for a client without one.
     async fn authenticate(&self, token: &str) -> Result<Scope, Status>;
+
+    /// Returns `true` if another user of this machine may go on to [`authenticate`](Self::authenticate) with `token`.
+    fn admits_other_user(&self, token: &str) -> bool;
 
     /// Replaces the server's health issues.
     async fn report(&self, issues: Vec<v1::Concern>);
@@ -94,6 +98,10 @@ impl Feed for Masters {
         Ok(Scope::new(self.client().authenticate(request).await?.into_inner().results))
     }
 
+    fn admits_other_user(&self, token: &str) -> bool {
+        !token.is_empty()
+    }
+
     async fn report(&self, issues: Vec<v1::Concern>) {
         // The server reports again soon.
         let _ = self.client().report(self.request(ReportIssuesRequest { issues })).await;
@@ -137,9 +145,12 @@ impl Store for Files {
     }
 }
 
-/// The state folder of a local run. Anyone may read its results.
+/// The state folder of a local run.
 #[derive(Clone)]
-pub struct Folder(Arc<watch::Sender<Option<LocalRun>>>);
+pub struct Folder {
+    run: Arc<watch::Sender<Option<LocalRun>>>,
+    token: RunToken,
+}
 
 #[derive(Clone)]
 struct LocalRun {
@@ -148,20 +159,19 @@ struct LocalRun {
     path: PathBuf,
 }
 
-impl Default for Folder {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(None)))
-    }
-}
-
 impl Folder {
+    /// Creates a feed without a run. Other users need `token` to read its results.
+    pub fn new(token: RunToken) -> Self {
+        Self { run: Arc::new(watch::Sender::new(None)), token }
+    }
+
     /// Replaces the run whose results are served.
     pub fn set(&self, pipeline: String, results: Vec<String>, path: PathBuf) {
-        self.0.send_replace(Some(LocalRun { pipeline, results, path }));
+        self.run.send_replace(Some(LocalRun { pipeline, results, path }));
     }
 
     async fn describe(&self) -> Option<FedPipeline> {
-        let run = self.0.borrow().clone()?;
+        let run = self.run.borrow().clone()?;
         let head = async { DirectoryStore::observe(&run.path).ok()?.get(HEAD_KEY).await.ok()? }.await;
         let head = head.map_or_default(|cell| cell.value);
         Some(FedPipeline { name: run.pipeline, head, results: run.results, ..FedPipeline::default() })
@@ -187,12 +197,16 @@ impl Feed for Folder {
     }
 
     fn store(&self, _: &str) -> Result<Arc<dyn Store>, StoreError> {
-        let run = self.0.borrow().clone().ok_or_else(|| StoreError::unavailable("the run has not started"))?;
+        let run = self.run.borrow().clone().ok_or_else(|| StoreError::unavailable("the run has not started"))?;
         Ok(Arc::new(DirectoryStore::observe(run.path)?))
     }
 
     async fn authenticate(&self, _: &str) -> Result<Scope, Status> {
         Ok(Scope::default())
+    }
+
+    fn admits_other_user(&self, token: &str) -> bool {
+        self.token.accepts(token)
     }
 
     async fn report(&self, _: Vec<v1::Concern>) {}

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
+use squall_daemon::certs::Peer;
 use squall_proto::v1;
 use squall_proto::v1::results_server::Results;
 use squall_types::result::Scope;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::catalog::parse_position;
@@ -53,22 +53,23 @@ impl ResultService {
         Self { shared, callers, subscribers, reads: Arc::new(Semaphore::new(MAX_READS)) }
     }
 
-    async fn scope(&self, headers: &MetadataMap) -> Result<Scope> {
-        let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    async fn scope<T: Sync>(&self, request: &Request<T>) -> Result<Scope> {
+        let header = |name| request.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         match self.callers {
             Callers::Checked => Ok(Scope::new(header(Scope::HEADER).split_whitespace().map(str::to_owned).collect())),
             Callers::WithTokens => {
                 let token = header("authorization").rsplit(' ').next().unwrap_or_default();
-                self.shared.authenticate(token).await
+                let is_other_user = request.extensions().get::<Peer>().is_none_or(|peer| peer.is_other_user);
+                self.shared.admit(token, is_other_user).await
             }
         }
     }
 
     /// Waits until a caller's token is no longer valid.
-    async fn revoked(&self, headers: &MetadataMap) -> Error {
+    async fn revoked(&self, caller: &Request<()>) -> Error {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            if let Err(error) = self.scope(headers).await {
+            if let Err(error) = self.scope(caller).await {
                 return error;
             }
         }
@@ -84,7 +85,7 @@ impl Results for ResultService {
     type FollowStream = Stream<v1::ResultEvent>;
 
     async fn list(&self, request: Request<v1::ListResultsRequest>) -> Reply<v1::ListResultsResponse> {
-        let scope = self.scope(request.metadata()).await?;
+        let scope = self.scope(&request).await?;
         let wanted = &request.get_ref().pipeline;
         let catalog = &self.shared.catalog;
         catalog.listed().await?;
@@ -97,13 +98,13 @@ impl Results for ResultService {
     }
 
     async fn read(&self, request: Request<v1::ReadResultRequest>) -> Reply<v1::ReadResultResponse> {
-        let scope = self.scope(request.metadata()).await?;
+        let scope = self.scope(&request).await?;
         let page = crate::read::read(&self.shared.catalog, &scope, request.into_inner(), &self.reads);
         Ok(Response::new(page.await?))
     }
 
     async fn query(&self, request: Request<v1::QueryResultsRequest>) -> Reply<Self::QueryStream> {
-        let mut session = Session::new(Arc::clone(&self.shared), self.scope(request.metadata()).await?, "", "");
+        let mut session = Session::new(Arc::clone(&self.shared), self.scope(&request).await?, "", "");
         let v1::QueryResultsRequest { sql, parameters, after } = request.into_inner();
         session.wait_for(parse_position("after", &after)?);
 
@@ -113,8 +114,9 @@ impl Results for ResultService {
     }
 
     async fn follow(&self, request: Request<v1::FollowResultsRequest>) -> Reply<Self::FollowStream> {
-        let (headers, _, request) = request.into_parts();
-        let scope = self.scope(&headers).await?;
+        let (headers, extensions, request) = request.into_parts();
+        let caller = Request::from_parts(headers, extensions, ());
+        let scope = self.scope(&caller).await?;
         let place = Arc::clone(&self.subscribers).try_acquire_owned().map_err(|_| {
             let cause = format!("the server has {MAX_SUBSCRIBERS} subscribers");
             Error::new(Kind::Busy, cause, "use another master, or start a further server with `squall serve`")
@@ -127,7 +129,7 @@ impl Results for ResultService {
             let _place = place;
             let error = tokio::select! {
                 error = subscription.run(events) => error,
-                error = service.revoked(&headers) => error,
+                error = service.revoked(&caller) => error,
             };
             Err(error.into())
         };

@@ -64,6 +64,16 @@ impl Shared {
         }
     }
 
+    /// Returns the results that a new client may read. Another local user needs a token, even if this user needs none.
+    pub async fn admit(&self, token: &str, is_other_user: bool) -> Result<Scope> {
+        if is_other_user && !self.feed.admits_other_user(token) {
+            let cause = "only the user who runs this server, and root, can connect without a valid token";
+            let next_step = "ask that user for one: from `squall tokens create`, or the SQUALL_TOKEN of `squall run`";
+            return Err(Error::new(Kind::Unauthenticated, cause, next_step));
+        }
+        self.authenticate(token).await
+    }
+
     /// Returns the results that a token may read. It is empty for a client without one.
     pub async fn authenticate(&self, token: &str) -> Result<Scope> {
         let hash = Sha256::of(token.as_bytes());

@@ -44,7 +44,7 @@ pub struct WorkerConfig {
     pub http: Http,
     /// The TLS settings.
     pub tls: Tls,
-    /// A file with a token, for masters that require tokens without TLS.
+    /// A file with a token, for masters without TLS that run as another user.
     pub token_file: Option<PathBuf>,
     /// The log format and level.
     pub log: Log,
@@ -228,7 +228,7 @@ squall_daemon::settings! {
         "Allow plain-text connections from other machines to the worker and its slots. Anyone who can reach their \
          ports can read and inject rows. Logs a warning at every startup.";
     "token_file", token_file, Some("\"/etc/squall/worker.token\""),
-        "File containing a token with the `read` role, for masters that require tokens without TLS. With TLS, the \
+        "File containing a token with the `operate` role, for masters without TLS that run as another user. With TLS, the \
          worker authenticates with its certificate.";
     "drain_timeout", drain_timeout, None,
         "Longest wait after SIGTERM for keyed state without checkpoints to migrate. Other work gets at most 15 s. \

@@ -26,6 +26,7 @@ mod node;
 mod packages;
 mod slots;
 mod store;
+mod token;
 mod usage;
 mod user;
 #[cfg(not(feature = "planted"))]

@@ -23,6 +23,7 @@ use crate::core::{Desired, Masters, Next};
 use crate::logs::Ticket;
 use crate::metrics::Metrics;
 use crate::neighbours::LastSeen;
+use crate::token::TokenFile;
 use crate::wire;
 
 /// How long a master may take to send its welcome message.
@@ -67,6 +68,7 @@ pub(crate) struct Link {
     pub descriptions: wire::Descriptions,
     /// Connections to masters.
     pub peers: Peers,
+    pub token: TokenFile,
     /// Runs the probes that the leader requests.
     pub prober: Prober,
     pub status: watch::Receiver<Arc<WorkerStatus>>,
@@ -155,7 +157,7 @@ impl Link {
         hello.started_ms = Machine.now().get().saturating_sub(uptime_ms);
         // The queue is new, so this cannot fail.
         let _ = up.try_send(WorkerMessage { kind: Some(Up::Hello(hello)) });
-        let upward = tokio_stream::wrappers::ReceiverStream::new(upward);
+        let upward = self.token.request(tokio_stream::wrappers::ReceiverStream::new(upward));
         let mut client = WorkerLinkClient::new(self.peers.channel(master));
         let opened = async {
             let mut down = client.link(upward).await.map_err(|status| reason(&status))?.into_inner();

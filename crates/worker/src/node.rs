@@ -36,6 +36,7 @@ use crate::metrics::{Kind, Metrics};
 use crate::neighbours::monitor_neighbours;
 use crate::packages::Packages;
 use crate::store::Store;
+use crate::token::TokenFile;
 use crate::usage::{Meter, proc_bytes};
 use crate::user::SlotUser;
 use crate::wire::Reach;
@@ -126,8 +127,7 @@ impl Node {
         let (address, incoming) = listen(config.listen).await?;
         let name = secured.name.clone().filter(|_| config.name.is_none()).unwrap_or_else(|| config.name_at(address));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
-        let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
-        let (readiness, is_ready) = watch::channel(starting);
+        let (readiness, is_ready) = watch::channel(Readiness::NotReady { reason: "the worker is starting".to_owned() });
         let [leave, drained, retire, settled, stop] = std::array::from_fn(|_| CancellationToken::new());
         let monitoring = bind(&config, &secured, &metrics, &is_ready).await?;
         let network: Arc<dyn Network> = Arc::new(Machine);
@@ -147,11 +147,13 @@ impl Node {
         let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), persisted.masters);
         let ticket = Ticket::default();
         let meter = Meter::new(store.clone(), status.subscribe(), metrics.clone());
+        let token = TokenFile(config.token_file.clone());
         let link = Link {
             descriptions: Default::default(),
             name: name.clone(),
             masters,
             peers: peers.clone(),
+            token: token.clone(),
             prober: prober.clone(),
             status: status_receiver,
             usage: meter.subscribe(),
@@ -167,7 +169,6 @@ impl Node {
             was_connected: false,
         };
         let services = leader_services(&store, s3.clone(), ticket, secured.certificate.is_some());
-        let token = config.token_file.clone().map(|file| (file, name.clone()));
         let parts = Parts {
             name: name.clone(),
             address: advertised.to_string(),
@@ -175,8 +176,8 @@ impl Node {
             capacity: capacity(&config),
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
-            cells: Arc::new(Cells::new(name.clone(), peers.clone(), s3, store.cells())),
-            packages: Packages::new(store.packages(), peers, token, user.is_some()),
+            cells: Arc::new(Cells::new(name.clone(), peers.clone(), token.clone(), s3, store.cells())),
+            packages: Packages::new(store.packages(), peers, name.clone(), token, user.is_some()),
             user,
             limits,
             limits_error,

@@ -15,7 +15,8 @@ use squall_proto::v1;
 use squall_proto::v1::blobs_client::BlobsClient;
 use squall_types::cluster::{BlobId, WorkerName};
 use tokio::time::Instant;
-use tonic::metadata::AsciiMetadataValue;
+
+use crate::token::TokenFile;
 
 /// How long an unused package stays in the cache.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -27,8 +28,8 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Packages {
     folder: PathBuf,
     peers: Peers,
-    /// The token file for masters that require one, and this worker's name.
-    token: Option<(PathBuf, WorkerName)>,
+    worker: WorkerName,
+    token: TokenFile,
     /// The file mode of packages. Other users may execute them only if slots run as another user.
     mode: u32,
     /// The packages whose hash was verified, with their metadata at that time.
@@ -68,16 +69,10 @@ pub(crate) enum FetchError {
     Masters { id: BlobId, master: String, what: String },
 }
 
-/// Builds the authorization header. The file is read each time, because the token may have been rotated.
-fn bearer(file: &Path) -> Result<AsciiMetadataValue, String> {
-    let token = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    format!("Bearer {}", token.trim()).parse().map_err(|_| format!("invalid token in {}", file.display()))
-}
-
 impl Packages {
-    pub(crate) fn new(folder: PathBuf, peers: Peers, token: Option<(PathBuf, WorkerName)>, shared: bool) -> Self {
+    pub(crate) fn new(folder: PathBuf, peers: Peers, worker: WorkerName, token: TokenFile, shared: bool) -> Self {
         let mode = if shared { 0o555 } else { 0o500 };
-        Self { folder, peers, token, mode, checked: Arc::default(), unused: Arc::default() }
+        Self { folder, peers, worker, token, mode, checked: Arc::default(), unused: Arc::default() }
     }
 
     fn path(&self, id: BlobId) -> PathBuf {
@@ -145,12 +140,13 @@ impl Packages {
             .flatten()
             .map_err(disk)?;
         let mut request = tonic::Request::new(v1::GetBlobRequest { id: id.to_string(), offset });
-        if let Some((file, worker)) = &self.token {
-            request.metadata_mut().insert("authorization", bearer(file).map_err(refused)?);
-            // Name the worker, because the token's role alone does not allow downloading attachments.
-            let worker = worker.as_str().parse().expect("a name is a valid header value");
-            request.metadata_mut().insert("squall-of-worker", worker);
+        if let Some(token) = self.token.bearer().map_err(refused)? {
+            request.metadata_mut().insert("authorization", token);
         }
+        // Without a certificate, only this header tells the call from a user's, which may need a token.
+        let worker = self.worker.as_str().parse().expect("a name is a valid header value");
+        request.metadata_mut().insert("squall-of-worker", worker);
+
         let mut client = BlobsClient::new(self.peers.channel(master));
         let answer = tokio::time::timeout(DOWNLOAD_TIMEOUT, client.get(request)).await;
         let answer = answer.map_err(|_| refused("the master did not respond".to_owned()))?;
@@ -242,7 +238,8 @@ mod tests {
     use super::*;
 
     fn packages(dir: &Path) -> Packages {
-        Packages::new(dir.to_owned(), Peers::new(Arc::new(Machine), Client::plain()), None, false)
+        let peers = Peers::new(Arc::new(Machine), Client::plain());
+        Packages::new(dir.to_owned(), peers, "w".parse().unwrap(), TokenFile::default(), false)
     }
 
     fn id_of(bytes: &[u8]) -> BlobId {

@@ -22,6 +22,7 @@ use super::identity::{Identity, PeerIdentity};
 use super::material::Material;
 use super::nodes::NodeCertificate;
 use super::prefixed::Prefixed;
+use crate::Owner;
 
 /// How long a client may take to complete its handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,16 +51,28 @@ pub struct Peer {
     pub expires_at: Option<UnixMillis>,
     /// The hash of the certificate's public key, if the nodes' authority has issued it.
     pub node_key: Option<Fingerprint>,
+    /// Whether the client needs credentials because of its user. See [`Server::checking_users`].
+    pub is_other_user: bool,
+}
+
+impl Peer {
+    /// Returns a client without a certificate.
+    pub const fn anonymous(address: Option<SocketAddr>, is_other_user: bool) -> Self {
+        Self { address, identity: Ok(None), expires_at: None, node_key: None, is_other_user }
+    }
 }
 
 /// An acceptor for either plain-text or TLS connections.
 #[derive(Clone)]
-pub struct Server(Option<Arc<RwLock<TlsAcceptor>>>);
+pub struct Server {
+    tls: Option<Arc<RwLock<TlsAcceptor>>>,
+    checks_users: bool,
+}
 
 impl Server {
     /// Creates an acceptor for plain text.
     pub const fn plain() -> Self {
-        Self(None)
+        Self { tls: None, checks_users: false }
     }
 
     /// Creates an acceptor for TLS. A client certificate is optional, but must be signed by the cluster's CA.
@@ -78,27 +91,38 @@ impl Server {
             .with_single_cert(material.chain.clone(), material.key.clone_key())
             .expect("material has a key that was found to match its certificate");
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"postgresql".to_vec()];
-        Self(Some(Arc::new(RwLock::new(TlsAcceptor::from(Arc::new(config))))))
+        Self { tls: Some(Arc::new(RwLock::new(TlsAcceptor::from(Arc::new(config))))), checks_users: false }
+    }
+
+    /// Sets whether clients need credentials unless their [`Owner`] is trusted. The application enforces this, from
+    /// [`Peer::is_other_user`].
+    pub fn checking_users(self, checks_users: bool) -> Self {
+        Self { checks_users, ..self }
+    }
+
+    /// Returns `true` if a client with this owner needs credentials.
+    pub fn is_other_user(&self, owner: Owner) -> bool {
+        self.checks_users && owner == Owner::Other
     }
 
     /// Returns `true` if the acceptor uses TLS.
     pub const fn uses_tls(&self) -> bool {
-        self.0.is_some()
+        self.tls.is_some()
     }
 
     fn acceptor(&self) -> Option<TlsAcceptor> {
-        self.0.as_ref().map(|it| it.read().clone())
+        self.tls.as_ref().map(|it| it.read().clone())
     }
 
     /// Makes this server and its clones use the TLS configuration of `other` for new connections.
     pub(super) fn replace(&self, other: &Self) {
-        if let Some((current, new)) = self.0.as_ref().zip(other.acceptor()) {
+        if let Some((current, new)) = self.tls.as_ref().zip(other.acceptor()) {
             *current.write() = new;
         }
     }
 
     /// Performs the handshake and identifies the client. A client that uses the wrong protocol gets an error that it
-    /// can read.
+    /// can read. It counts as another user's until [`Accepted::owned_by`] says otherwise.
     ///
     /// # Errors
     /// Fails if the protocol is wrong, the certificate is invalid, or the handshake exceeds [`HANDSHAKE_TIMEOUT`].
@@ -122,10 +146,10 @@ impl Server {
                 Err(TlsFault::TlsClient)
             }
             (None, Some(_)) => {
-                let peer = Peer { address, identity: Ok(None), expires_at: None, node_key: None };
+                let peer = Peer::anonymous(address, self.checks_users);
                 Ok(Accepted { stream: Stream::Plain(stream), peer })
             }
-            (Some(acceptor), Some(HANDSHAKE)) => accept_tls(&acceptor, stream, address).await,
+            (Some(acceptor), Some(HANDSHAKE)) => accept_tls(&acceptor, stream, address, self.checks_users).await,
             (Some(_), Some(_)) => {
                 send_rejection(&mut stream, &go_away(TLS_REQUIRED)).await;
                 Err(TlsFault::PlainClient)
@@ -138,6 +162,7 @@ async fn accept_tls<S>(
     acceptor: &TlsAcceptor,
     stream: Prefixed<S>,
     address: Option<SocketAddr>,
+    is_other_user: bool,
 ) -> Result<Accepted<S>, TlsFault>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -147,7 +172,8 @@ where
     let identity = certificate.map(|certificate| Identity::of(certificate)).transpose();
     let expires_at = certificate.and_then(|certificate| not_after(certificate));
     let node_key = certificate.and_then(NodeCertificate::from_der).map(|it| it.key);
-    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity, expires_at, node_key } })
+    let peer = Peer { address, identity, expires_at, node_key, is_other_user };
+    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer })
 }
 
 /// Sends a rejection, then drains some input. Closing with unread data would reset the connection and discard the
@@ -190,6 +216,12 @@ impl<S> Accepted<S> {
     /// Returns the remote end.
     pub const fn peer(&self) -> &Peer {
         &self.peer
+    }
+
+    /// Records the owner of the remote end.
+    pub fn owned_by(mut self, owner: Owner) -> Self {
+        self.peer.is_other_user &= owner == Owner::Other;
+        self
     }
 }
 

@@ -22,13 +22,13 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use squall_types::{Code, codes};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tower::ServiceExt as _;
 
 pub use self::hold::{Hold, Holds};
+use crate::Owner;
 use crate::certs::{Peer, Server};
 use crate::pending::{PendingHandshakes, PendingId};
 
@@ -159,12 +159,10 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
     }
 }
 
-async fn connection<S>(stream: S, from: SocketAddr, server: &Server, monitoring: Monitoring, holds: Holds)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn connection(stream: TcpStream, from: SocketAddr, server: &Server, monitoring: Monitoring, holds: Holds) {
+    let owner = Owner::of(&stream);
     let accepted = match server.accept(stream, Some(from)).await {
-        Ok(accepted) => accepted,
+        Ok(accepted) => accepted.owned_by(owner),
         Err(fault) => {
             tracing::debug!(%from, code = %fault.code(), "monitoring refused a connection");
             (monitoring.refused)();

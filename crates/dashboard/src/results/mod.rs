@@ -43,7 +43,8 @@ struct Api {
     requires_token: bool,
 }
 
-/// Returns the routes that read results from the service `grpc`. A cookie counts only with `requires_token`.
+/// Returns the routes that read results from the service `grpc`. A cookie counts only with `requires_token`, or from
+/// another local user.
 pub fn router(grpc: Grpc, site: Site, requires_token: bool) -> Router {
     Router::new()
         .route("/api/v1/results", get(list))

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::types::{Mode, Role, Session, SignIn};
 
 pub(super) async fn show(viewer: Viewer) -> Json<Session> {
-    session(&viewer.app.backend, viewer.principal)
+    session(&viewer.app.backend, &viewer.credentials, viewer.principal)
 }
 
 pub(super) async fn sign_in(
@@ -31,8 +31,9 @@ pub(super) async fn sign_in(
     let credentials =
         Credentials { authorization: Some(bearer(token)), peer: peer.map(|Extension(peer)| peer), hides_rows: false };
     let principal = app.backend.authenticate(&credentials)?;
-    let cookie = set_cookie(app.backend.requires_token().then_some(token), &app.site, is_https(&headers));
-    Ok(([(SET_COOKIE, cookie)], session(&app.backend, principal)))
+    let cookie =
+        set_cookie(app.backend.requires_token_of(&credentials).then_some(token), &app.site, is_https(&headers));
+    Ok(([(SET_COOKIE, cookie)], session(&app.backend, &credentials, principal)))
 }
 
 pub(super) async fn sign_out(State(app): State<Arc<App>>, headers: HeaderMap) -> impl IntoResponse {
@@ -44,7 +45,7 @@ fn is_https(headers: &HeaderMap) -> bool {
     headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"))
 }
 
-fn session(backend: &Backend, principal: Principal) -> Json<Session> {
+fn session(backend: &Backend, credentials: &Credentials, principal: Principal) -> Json<Session> {
     Json(Session {
         user: principal.user,
         role: match principal.role {
@@ -52,7 +53,7 @@ fn session(backend: &Backend, principal: Principal) -> Json<Session> {
             cluster::Role::Operate => Role::Operate,
             cluster::Role::Admin => Role::Admin,
         },
-        auth_required: backend.requires_token(),
+        auth_required: backend.requires_token_of(credentials),
         mode: if matches!(backend, Backend::Local(_)) { Mode::Local } else { Mode::Cluster },
         release: env!("CARGO_PKG_VERSION"),
     })

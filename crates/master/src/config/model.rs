@@ -209,6 +209,11 @@ impl MasterConfig {
         self.tokens.required.unwrap_or(!self.insecure && !self.is_loopback())
     }
 
+    /// Returns `true` if only the master's own user and root are trusted for being on its machine.
+    pub fn checks_users(&self) -> bool {
+        self.is_loopback() && !self.insecure && self.tokens.required != Some(false)
+    }
+
     /// Returns the certificate's files, if TLS is configured.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         self.tls.files()
@@ -265,6 +270,19 @@ mod tests {
         assert_eq!(held(None), Supported::newest());
         assert_eq!(held(Some(2)).get(), FeatureLevel::new(2));
         assert_eq!(held(Some(9_999)), Supported::newest());
+    }
+
+    #[test]
+    fn other_local_users_are_checked_unless_a_setting_admits_everyone() {
+        let checks = |insecure, required| {
+            let mut config = MasterConfig::new("x");
+            config.insecure = insecure;
+            config.tokens.required = required;
+            config.checks_users()
+        };
+
+        assert!(checks(false, None) && checks(false, Some(true)));
+        assert!(!checks(true, None) && !checks(false, Some(false)));
     }
 
     #[test]

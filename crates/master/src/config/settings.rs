@@ -69,7 +69,7 @@ squall_daemon::settings! {
     "tls.warn_days", tls.warn_days, None,
         "Days before the certificate or its CA expires from which health is amber.";
     "tokens.required", tokens.required, Some("true"),
-        "Require callers to present a token or certificate. Unset: required on non-loopback addresses, unless `insecure` is set.";
+        "Require callers to present a token or certificate. Unset: required, except from this user and root on loopback, or if `insecure` is set.";
     "tokens.read_settings", tokens.read_settings, None,
         "Let the `read` role see the values of topology settings and download attachments. Both can hold secrets.";
     "workers.heartbeat", workers.heartbeat, None,

@@ -97,14 +97,14 @@ impl Node {
         let (store, local) = open_log(&config, address, &blobs, &secured, &env).await?;
         let name = local.name.clone();
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
-        let starting = Readiness::NotReady { reason: "still starting".to_owned() };
-        let (readiness, is_ready) = watch::channel(starting);
+        let (readiness, is_ready) = watch::channel(Readiness::NotReady { reason: "still starting".to_owned() });
         let (offers, offered) = mpsc::channel(8);
         let formed = Arc::new(OnceLock::new());
         let stop = CancellationToken::new();
         let security = Security { tls: secured.certificate.is_some(), tokens: config.wants_tokens() };
+        let server = secured.server.clone().checking_users(config.checks_users());
         let monitoring = monitoring::HttpServer {
-            server: secured.server.clone(),
+            server: server.clone(),
             metrics: metrics.clone(),
             readiness: is_ready.clone(),
             formed: formed.clone(),
@@ -121,7 +121,7 @@ impl Node {
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;
         let served = serve::GrpcServer {
-            server: secured.server,
+            server,
             middleware: middleware.clone(),
             formation: FormationService { local: local.clone(), supported, offers, formed: formed.clone() },
             metrics: metrics.clone(),

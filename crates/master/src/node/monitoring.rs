@@ -94,6 +94,7 @@ impl Bound {
 /// Requires the `read` role. Before the master has a cluster there are no tokens, so only a certificate is accepted.
 fn allow(core: Option<&Arc<Core>>, authorization: Option<&str>, peer: &Peer, tokens: bool) -> Result<(), Denied> {
     let identity = &peer.identity;
+    let tokens = tokens || peer.is_other_user;
     let caller = match core {
         Some(core) => {
             let (state, now) = (core.read(), core.env.clock.now());

@@ -61,6 +61,7 @@ impl Launcher {
             sockets: folder.clone(),
             folder,
             has_listener: listener.is_some(),
+            checks_users: config.checks_users(),
             tls: config.tls_files().map(|files| [files.cert, files.key, files.ca]),
             logs_json: config.log.format == LogFormat::Json,
             logs_debug: matches!(config.log.level, LogLevel::Debug | LogLevel::Trace),

@@ -22,6 +22,8 @@ pub struct ChildSettings {
     pub folder: PathBuf,
     /// Whether standard input is a listener.
     pub has_listener: bool,
+    /// Whether other local users need a token.
+    pub checks_users: bool,
     /// The master's certificate, key and CA.
     pub tls: Option<[PathBuf; 3]>,
     pub logs_json: bool,

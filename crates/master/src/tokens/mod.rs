@@ -72,6 +72,9 @@ pub enum Denied {
     /// The caller presented no credentials.
     #[error("authentication required: no token or certificate was provided")]
     NoCredentials,
+    /// The caller presented no credentials, and is neither the master's user nor root.
+    #[error("authentication required: only the user who runs this master, and root, can connect without a token")]
+    OtherUser,
     /// The token is unknown, revoked or expired.
     #[error("invalid token: it is mistyped, expired or revoked")]
     Unknown,
@@ -122,7 +125,7 @@ impl Denied {
     /// Returns the error's code.
     pub const fn code(&self) -> Code {
         match self {
-            Self::NoCredentials => codes::NO_CREDENTIALS,
+            Self::NoCredentials | Self::OtherUser => codes::NO_CREDENTIALS,
             Self::Unknown => codes::TOKEN_REFUSED,
             Self::CertificateExpired => codes::CERT_EXPIRED,
             Self::NodeRemoved => Code::new(6222),
@@ -137,6 +140,9 @@ impl Denied {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NoCredentials => "pass --token (or set SQUALL_TOKEN), or pass --cert and --key",
+            Self::OtherUser => {
+                "ask that user to run `squall tokens create USER --role operate`; set SQUALL_TOKEN, or a worker's token_file"
+            }
             Self::Unknown => "ask an admin for a new token: `squall tokens create USER --role ROLE`",
             Self::NodeRemoved => "stop the node; to add it again, run `squall nodes add`, and join with an empty --dir",
             Self::CertificateExpired => "renew the certificate with `squall certs issue user`",
@@ -154,7 +160,12 @@ impl Denied {
     pub const fn is_unknown_caller(&self) -> bool {
         matches!(
             self,
-            Self::NoCredentials | Self::Unknown | Self::CertificateExpired | Self::NodeRemoved | Self::Nameless(_)
+            Self::NoCredentials
+                | Self::OtherUser
+                | Self::Unknown
+                | Self::CertificateExpired
+                | Self::NodeRemoved
+                | Self::Nameless(_)
         )
     }
 }
@@ -162,7 +173,7 @@ impl Denied {
 /// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// An anonymous caller of a master that requires no authentication: it listens only on loopback, or is insecure.
+    /// An anonymous caller that needs no credentials: the master's own user or root, or anyone if the settings say so.
     Anyone,
     /// A person or a tool.
     User {

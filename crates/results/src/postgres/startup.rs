@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use parking_lot::Mutex;
-use squall_daemon::certs;
+use squall_daemon::{Owner, certs};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -73,6 +73,7 @@ impl Door {
         stream.set_nodelay(true)?;
         socket2::SockRef::from(&stream).set_keepalive(true)?;
         let deadline = Instant::now() + TIMEOUT;
+        let is_other_user = self.tls.is_other_user(Owner::of(&stream));
 
         loop {
             match read_packet(&mut stream, deadline).await? {
@@ -81,7 +82,7 @@ impl Door {
                 packet => {
                     // Without a certificate, the operator has allowed plain text.
                     let is_private = !self.tls.uses_tls() || address.ip().to_canonical().is_loopback();
-                    return Box::pin(self.start(Wire::new(stream), packet, is_private, deadline)).await;
+                    return Box::pin(self.start(Wire::new(stream), packet, is_private, is_other_user, deadline)).await;
                 }
             }
         }
@@ -89,7 +90,7 @@ impl Door {
         stream.write_all(b"S").await?;
         let mut stream = self.tls.accept(stream, Some(address)).await.map_err(io::Error::other)?;
         let packet = read_packet(&mut stream, deadline).await?;
-        Box::pin(self.start(Wire::new(stream), packet, true, deadline)).await
+        Box::pin(self.start(Wire::new(stream), packet, true, is_other_user, deadline)).await
     }
 
     async fn start<S>(
@@ -97,6 +98,7 @@ impl Door {
         mut wire: Wire<S>,
         (code, mut body): (u32, Body),
         is_private: bool,
+        is_other_user: bool,
         deadline: Instant,
     ) -> io::Result<()>
     where
@@ -114,7 +116,7 @@ impl Door {
             return wire.end(&Error::new(Kind::Unauthenticated, "this port needs TLS", next_step)).await;
         }
 
-        let admitted = timeout_at(deadline, self.admit(&mut wire, code, body)).await??;
+        let admitted = timeout_at(deadline, self.admit(&mut wire, code, body, is_other_user)).await??;
         let cancelled = Arc::new(Notify::new());
         let ((session, token), registration) = match admitted.and_then(|it| Ok((it, self.register(&cancelled)?))) {
             Ok(admitted) => admitted,
@@ -146,7 +148,13 @@ impl Door {
     }
 
     /// Authenticates a client. Returns its session and its token.
-    async fn admit<S>(&self, wire: &mut Wire<S>, version: u32, body: Body) -> io::Result<Result<(Session, String)>>
+    async fn admit<S>(
+        &self,
+        wire: &mut Wire<S>,
+        version: u32,
+        body: Body,
+        is_other_user: bool,
+    ) -> io::Result<Result<(Session, String)>>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send,
     {
@@ -167,7 +175,7 @@ impl Door {
         }
 
         let mut token = String::new();
-        let mut scope = self.shared.authenticate("").await;
+        let mut scope = self.shared.admit("", is_other_user).await;
         if scope.is_err() {
             // The masters store only a hash of a token, which SCRAM could not use.
             wire.put(b'R', |out| out.put_u32(3));
@@ -177,7 +185,7 @@ impl Door {
             };
 
             token = body.string().unwrap_or_default();
-            scope = self.shared.authenticate(&token).await;
+            scope = self.shared.admit(&token, is_other_user).await;
         }
 
         let option = |name: &str| options.get(name).map_or("", String::as_str);

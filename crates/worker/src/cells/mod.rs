@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use crate::token::TokenFile;
 use copies::Copies;
 
 /// The time allowed for a cell operation on one master. The attempts on all masters together may take twice as long.
@@ -45,6 +46,7 @@ pub(crate) struct Scope {
 pub(crate) struct Cells {
     worker: WorkerName,
     peers: Peers,
+    token: TokenFile,
     s3: Arc<dyn S3>,
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
@@ -78,9 +80,9 @@ impl From<Status> for AccessError {
 
 impl Cells {
     /// Creates a client that keeps its copies in `folder`.
-    pub(crate) fn new(worker: WorkerName, peers: Peers, s3: Arc<dyn S3>, folder: PathBuf) -> Self {
+    pub(crate) fn new(worker: WorkerName, peers: Peers, token: TokenFile, s3: Arc<dyn S3>, folder: PathBuf) -> Self {
         let copies = Arc::new(Mutex::new(Copies::new(folder)));
-        Self { worker, peers, s3, masters: Mutex::default(), copies, secrets: Mutex::default() }
+        Self { worker, peers, token, s3, masters: Mutex::default(), copies, secrets: Mutex::default() }
     }
 
     /// Replaces the list of masters.
@@ -168,7 +170,7 @@ impl Cells {
         let (masters, deadline) = (self.masters.lock().clone(), Instant::now() + 2 * timeout);
         let mut last = AccessError::Unavailable("no master is known".to_owned());
         for master in masters {
-            let mut request = Request::new(message.clone());
+            let mut request = self.token.request(message.clone());
             request.set_timeout(timeout);
             let attempt = call(self.peers.channel(&master), request);
             let Ok(answer) = tokio::time::timeout_at(deadline, attempt).await else {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Once};
 use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, MutexGuard};
 use squall::{Cause, Monitor, Outcome, Program};
+use squall_daemon::RunToken;
 use squall_dashboard::{Backend, Dashboard, Grpc, LocalRun, Site};
 use squall_host::LiveSlot;
 use squall_pipeline::{ComponentOutline, Outline, Session};
@@ -16,6 +17,7 @@ use tonic::Status;
 
 use super::editor::Editor;
 use crate::client::{now, on_runtime};
+use crate::commands::results::run_token;
 use crate::error::{CliError, PipelineError};
 use crate::output::write_stderr;
 use crate::shutdown::Stop;
@@ -49,7 +51,7 @@ impl Run {
 }
 
 impl Ui {
-    /// Starts the server. It listens only on loopback, because only its query editor requires authentication.
+    /// Starts the server. It listens only on loopback, where the kernel tells this user from others.
     pub fn start(port: Option<u16>) -> Result<Self, CliError> {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = match port {
@@ -185,5 +187,9 @@ impl LocalRun for Run {
 
     fn results(&self) -> Option<Grpc> {
         self.results.lock().clone()
+    }
+
+    fn token(&self) -> RunToken {
+        run_token()
     }
 }

@@ -55,7 +55,7 @@ async fn serve(settings: ChildSettings) -> Result<(), CliError> {
     let mut postgres = None;
     if settings.has_listener {
         let listener = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?;
-        postgres = Some((parts::into_async(listener.into())?, tls));
+        postgres = Some((parts::into_async(listener.into())?, tls.checking_users(settings.checks_users)));
     }
 
     let service = ResultsServer::new(server.service(Callers::Checked));

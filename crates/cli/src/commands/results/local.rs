@@ -1,4 +1,4 @@
-//! Serves the results of `squall run`, on loopback and without tokens.
+//! Serves the results of `squall run`, on loopback. Other users of the machine need a token.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -20,7 +20,6 @@ use crate::output::write_stderr;
 const HTTP_PORT: u16 = 7480;
 
 /// A server that starts with the first version of a file that has results. Dropping it stops the server.
-#[derive(Default)]
 pub struct LocalResults {
     folder: Folder,
     running: Mutex<Option<(Grpc, Runtime)>>,
@@ -35,6 +34,12 @@ fn bind(port: Option<u16>, usual: u16) -> Result<TcpListener, CliError> {
     bind(port).map_err(|error| {
         PipelineError::NotServed { cause: format!("cannot listen on port {port}: {error}"), next_step }.into()
     })
+}
+
+impl Default for LocalResults {
+    fn default() -> Self {
+        Self { folder: Folder::new(super::run_token()), running: Mutex::default() }
+    }
 }
 
 impl LocalResults {
@@ -65,13 +70,14 @@ impl LocalResults {
 
         let postgres = parts::into_async(bind(port, PORT + RESULTS_OFFSET)?)?;
         let address = postgres.local_addr().map_err(failed)?;
-        runtime.spawn(server.run(Some((postgres, certs::Server::plain()))));
+        let acceptor = certs::Server::plain().checking_users(true);
+        runtime.spawn(server.run(Some((postgres, acceptor.clone()))));
 
         let mut url = None;
         if !has_dashboard {
             let http = parts::into_async(bind(None, HTTP_PORT)?)?;
             url = Some(format!("http://{}/api/v1/results", http.local_addr().map_err(failed)?));
-            runtime.spawn(parts::serve_http(http, certs::Server::plain(), grpc.clone(), Vec::new()));
+            runtime.spawn(parts::serve_http(http, acceptor, grpc.clone(), Vec::new()));
         }
 
         // With JSON, stderr has only the summary.

@@ -66,6 +66,8 @@ async fn run(args: &ServeArgs, settings: &Settings, config: &Results) -> Result<
         ));
     }
 
+    let tls = tls.checking_users(!is_exposed && !args.insecure);
+
     let folder = args.data_dir.clone().unwrap_or_else(std::env::temp_dir);
     std::fs::create_dir_all(&folder).map_err(failed)?;
     let server = parts::server(feed, config, folder)?;

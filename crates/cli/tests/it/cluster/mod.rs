@@ -3,6 +3,7 @@
 mod certificates;
 mod dashboard;
 mod demo;
+mod other_users;
 mod packages;
 mod proxy;
 mod support;

@@ -18,6 +18,7 @@ pub struct Up {
     child: Child,
     pub address: String,
     pub dashboard: String,
+    pub postgres: Option<String>,
     pub dir: TempDir,
 }
 
@@ -49,7 +50,8 @@ impl Up {
         let pid = if verb == "up" { &up["pids"][0] } else { &up["pid"] };
         assert_eq!(*pid, child.id());
         let dashboard = up["dashboard"].as_str().unwrap().to_owned();
-        Self { address: up["grpc"].as_str().unwrap().to_owned(), dashboard, child, dir }
+        let postgres = up["postgres"].as_str().map(str::to_owned);
+        Self { address: up["grpc"].as_str().unwrap().to_owned(), dashboard, postgres, child, dir }
     }
 
     /// Kills the process, and returns its data directory.

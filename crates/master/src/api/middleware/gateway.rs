@@ -31,6 +31,9 @@ impl Gateway for DashboardGateway {
         if self.requires_token() && credentials.is_anonymous() {
             return Err(Fault::from(Denied::NoCredentials).into());
         }
+        if credentials.is_other_user() && credentials.is_anonymous() {
+            return Err(Fault::from(Denied::OtherUser).into());
+        }
         // The dashboard shows the same data as the `Status` call, so it needs the same permission.
         let call = table::call("/squall.v1.Cluster/Status").expect("the table lists every method");
         let context = self.0.admit(call, &credentials.attach(Request::default()), Some(core))?;
@@ -46,6 +49,7 @@ impl Gateway for DashboardGateway {
             address: None,
             expires_at: None,
             node_key: None,
+            is_other_user: false,
             identity: Ok(Some(Identity::Master(core.local.name.clone()))),
         };
         is_trusted.then(|| Credentials::of_peer(peer))

@@ -39,7 +39,7 @@ pub(crate) use gateway::DashboardGateway;
 pub(crate) use layer::MiddlewareLayer;
 use limiter::{LimitExceeded, Limiter};
 pub(crate) use request::FORWARDED;
-use request::{OF_WORKER, ON_BEHALF_OF, ROLE, dispatch, read_body};
+use request::{OF_WORKER, ON_BEHALF_OF, ROLE, WORKER_TOKEN, dispatch, read_body};
 use table::{Access, Call, Place, Sends};
 
 /// The deadline of a call that sets none.
@@ -122,6 +122,13 @@ impl Middleware {
             return dispatch(&mut forming, request).await;
         }
         let (core, routes) = formed.ok_or_else(|| self.no_cluster())?;
+        if let Some(token) = request.headers_mut().remove(WORKER_TOKEN)
+            && call.access == Access::Worker
+            && !self.security.tls
+            && is_other_user(&request)
+        {
+            request.headers_mut().insert(http::header::AUTHORIZATION, token);
+        }
         let context = self.admit(call, &request, Some(core))?;
         // Masters are few and their calls have priority, so they are not limited.
         let of_client = (call.access != Access::Master).then(|| self.limiter.take(caller::address(&context.origin)));
@@ -180,10 +187,11 @@ impl Middleware {
             identity,
             on_behalf_of: header(ON_BEHALF_OF),
             of_worker: header(OF_WORKER),
+            is_other_user: is_other_user(request),
             security: self.security,
         };
         // Only a master is trusted to report a call's original address.
-        let is_trusted = !self.security.tls || matches!(identity, Ok(Some(Identity::Master(_))));
+        let is_trusted = access_request.may_be_daemon() || matches!(identity, Ok(Some(Identity::Master(_))));
         let first = header(FORWARDED).filter(|_| is_trusted).map(str::to_owned);
         let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
         let origin = origin(first.or(address));
@@ -226,6 +234,10 @@ impl Middleware {
             next_step,
         )
     }
+}
+
+fn is_other_user(request: &Request<Body>) -> bool {
+    request.extensions().get::<Peer>().is_none_or(|peer| peer.is_other_user)
 }
 
 fn too_many(why: LimitExceeded) -> Fault {

@@ -18,6 +18,9 @@ pub(crate) const FORWARDED: &str = "squall-forwarded-from";
 /// Names the worker whose stream is forwarded, as its certificate identified it.
 pub(super) const OF_WORKER: &str = "squall-of-worker";
 
+/// Carries a worker's token. It counts only where the worker needs one, unlike an `authorization` header.
+pub(super) const WORKER_TOKEN: &str = "squall-worker-token";
+
 /// Names the user whose call is forwarded.
 pub(super) const ON_BEHALF_OF: &str = "squall-on-behalf-of";
 

@@ -3,7 +3,7 @@
 mod access;
 mod alerts;
 mod editor;
-mod http;
+pub mod http;
 mod live;
 mod local;
 mod pipelines;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use squall_control::{Line, State};
-use squall_types::cluster::{Role, UnixMillis, UserName};
+use squall_types::cluster::{Role, UnixMillis, UserName, WorkerName};
 
 use super::table::{Access, Call};
 use crate::api::fault::Fault;
@@ -21,7 +21,34 @@ pub(crate) struct AccessRequest<'a> {
     pub on_behalf_of: Option<&'a str>,
     /// The worker whose stream a master claims to forward.
     pub of_worker: Option<&'a str>,
+    /// Whether the connection belongs to a local user who needs credentials.
+    pub is_other_user: bool,
     pub security: Security,
+}
+
+impl AccessRequest<'_> {
+    /// Returns `true` if the caller may act as a daemon without credentials. Without TLS there are no certificates, so
+    /// daemons are trusted as far as their user is, or with `insecure`, their network.
+    pub(super) fn may_be_daemon(&self) -> bool {
+        !self.security.tls && !self.is_other_user
+    }
+
+    /// Returns the worker that downloads a package without credentials.
+    fn downloading_worker(&self) -> Option<WorkerName> {
+        let name = self.of_worker.filter(|_| self.call.access == Access::Package && self.may_be_daemon())?;
+        name.parse().ok()
+    }
+
+    /// Returns the refusal for a caller without credentials, or `None` if it needs none.
+    fn refusal_of_anonymous(&self) -> Option<Denied> {
+        let is_required = match self.call.access {
+            Access::Open => return None,
+            Access::Master | Access::Worker => self.security.tls,
+            Access::Package if self.downloading_worker().is_some() => false,
+            Access::Package | Access::Results | Access::Role(_) => self.security.tokens,
+        };
+        if is_required { Some(Denied::NoCredentials) } else { self.is_other_user.then_some(Denied::OtherUser) }
+    }
 }
 
 /// The credentials that this master requires.
@@ -55,18 +82,17 @@ pub(crate) fn admit(
     state: Option<&State>,
     now: UnixMillis,
 ) -> Result<Principal, Rejection> {
-    let is_daemons = matches!(access_request.call.access, Access::Open | Access::Master | Access::Worker);
-    // Without TLS there are no certificates, so daemons are trusted as far as the network is.
-    let required = if is_daemons {
-        access_request.security.tls && access_request.call.access != Access::Open
-    } else {
-        access_request.security.tokens
-    };
     let lookup = |hash: &_| state.and_then(|state| state.token(hash, now)).map(|(_, token)| token.clone());
     // An open method also admits a caller whose certificate has no valid identity.
     let shown = if access_request.call.access == Access::Open { &Ok(None) } else { access_request.identity };
-    let caller = Caller::identify(access_request.authorization, shown, lookup, now, required)
+    let caller = Caller::identify(access_request.authorization, shown, lookup, now, false)
         .map_err(|denied| Rejection { denied, actor: None })?;
+    if caller == Caller::Anyone
+        && let Some(denied) = access_request.refusal_of_anonymous()
+    {
+        return Err(Rejection { denied, actor: None });
+    }
+
     // A forwarded stream belongs to the worker that opened it, whichever master forwards it.
     let carried = access_request
         .of_worker
@@ -75,6 +101,10 @@ pub(crate) fn admit(
     let allowed = match access_request.call.access {
         Access::Open => Ok(()),
         Access::Master => caller.may_be_master(),
+        // Another user's worker has a token. It gets secrets and state, as any program that this role deploys does.
+        Access::Worker if matches!(caller, Caller::User { .. }) && !access_request.security.tls => {
+            caller.require_role(Role::Operate)
+        }
         // The service checks the worker's name, which arrives in its first message.
         Access::Worker if matches!(caller, Caller::User { .. } | Caller::ResultReader { .. }) => {
             Err(Denied::NotA { who: caller.to_string(), needs: "worker".to_owned() })
@@ -97,14 +127,13 @@ pub(crate) fn admit(
 /// A forwarded call arrives with a master's certificate, but has only its user's role. A master of an earlier release
 /// sends no role, so the user gets the lowest one that allows the call.
 pub(super) fn effective(access_request: &AccessRequest<'_>, principal: &Principal, role: Option<&str>) -> Caller {
-    let worker = || access_request.of_worker.and_then(|name| name.parse().ok());
     match (&principal.caller, &principal.actor, access_request.call.access) {
         (Caller::Master(_), Some(name), Access::Role(needed)) => {
             Caller::User { name: name.clone(), role: role.and_then(|it| it.parse().ok()).unwrap_or(needed) }
         }
-        // Without TLS, workers fetch attachments with a `read` token, and their names are taken on trust everywhere.
-        (caller @ Caller::User { .. }, _, Access::Package) if !access_request.security.tls => {
-            worker().map_or_else(|| caller.clone(), Caller::Worker)
+        // Where users need tokens, a worker gets the packages of its own slots, and no others.
+        (caller, _, Access::Package) if access_request.security.tokens || *caller != Caller::Anyone => {
+            access_request.downloading_worker().map_or_else(|| caller.clone(), Caller::Worker)
         }
         (caller, ..) => caller.clone(),
     }

@@ -56,6 +56,7 @@ fn ask(path: &str, authorization: Option<&str>, identity: Option<&Identity>, sec
         identity: &identity,
         on_behalf_of: Some("ann"),
         of_worker: None,
+        is_other_user: false,
         security,
     };
     admit(&access_request, Some(&state()), NOW).map_err(|rejection| rejection.denied.into())
@@ -116,6 +117,7 @@ fn an_expired_token_is_rejected() {
         identity: &Ok(None),
         on_behalf_of: None,
         of_worker: None,
+        is_other_user: false,
         security: STRICT,
     };
     let late = admit(&access_request, Some(&state()), UnixMillis::new(2_000)).unwrap_err();
@@ -156,6 +158,7 @@ fn a_workers_certificate_identifies_it_through_any_master() {
             identity: &identity,
             on_behalf_of: None,
             of_worker: Some("w7"),
+            is_other_user: false,
             security: STRICT,
         };
         admit(&access_request, Some(&state()), NOW).unwrap().caller
@@ -196,6 +199,7 @@ fn a_certificate_without_an_identity_admits_only_open_methods() {
                 identity: &no_identity,
                 on_behalf_of: Some("ann"),
                 of_worker: None,
+                is_other_user: false,
                 security,
             };
             let rejection = admit(&access_request, Some(&state()), NOW).unwrap_err();
@@ -208,6 +212,7 @@ fn a_certificate_without_an_identity_admits_only_open_methods() {
             identity: &no_identity,
             on_behalf_of: None,
             of_worker: None,
+            is_other_user: false,
             security,
         };
         assert!(admit(&access_request, None, NOW).is_ok());
@@ -228,9 +233,63 @@ fn services_apply_the_role_of_the_user_behind_a_call() {
         (download, tokens_only, user(Role::Read), None, worker),
     ] {
         let (call, of_worker) = (call(path).unwrap(), Some("w"));
-        let access_request =
-            AccessRequest { call, authorization: None, identity: &Ok(None), on_behalf_of: None, of_worker, security };
+        let access_request = AccessRequest {
+            call,
+            authorization: None,
+            identity: &Ok(None),
+            on_behalf_of: None,
+            of_worker,
+            is_other_user: false,
+            security,
+        };
         let principal = Principal { caller, actor: "ann".parse().ok() };
         assert_eq!(super::effective(&access_request, &principal, role), expected, "{principal:?} calls {path}");
     }
+}
+
+/// Returns the caller whose permissions apply to a call from the worker `w` on this machine, or the refusal's code.
+fn local(path: &str, role: Option<Role>, is_other_user: bool, security: Security) -> Result<Caller, String> {
+    let authorization = role.map(bearer);
+    let access_request = AccessRequest {
+        call: call(path).unwrap(),
+        authorization: authorization.as_deref(),
+        identity: &Ok(None),
+        on_behalf_of: None,
+        of_worker: Some("w"),
+        is_other_user,
+        security,
+    };
+
+    let principal = admit(&access_request, Some(&state()), NOW).map_err(|it| it.denied.code().to_string())?;
+    Ok(super::effective(&access_request, &principal, None))
+}
+
+#[test]
+fn another_local_user_needs_a_token_for_every_method() {
+    for security in [OPEN, Security { tls: false, tokens: true }, Security { tls: true, tokens: false }] {
+        for Call { path, .. } in protected() {
+            assert_eq!(local(path, None, true, security).unwrap_err(), "SQ6201", "{path} with {security:?}");
+        }
+    }
+    assert!(local(STATUS, Some(Role::Read), true, OPEN).is_ok());
+}
+
+#[test]
+fn another_users_token_can_run_a_worker_but_no_master() {
+    assert!(local(LINK, Some(Role::Operate), true, OPEN).is_ok());
+    assert_eq!(local(LINK, Some(Role::Read), true, OPEN).unwrap_err(), "SQ6203");
+    assert_eq!(local(RAFT, Some(Role::Admin), true, OPEN).unwrap_err(), "SQ6203");
+
+    let reader = Caller::User { name: "read".parse().unwrap(), role: Role::Read };
+    assert_eq!(local(PACKAGE, Some(Role::Read), true, OPEN), Ok(reader), "a worker's name grants no attachments");
+}
+
+#[test]
+fn the_own_users_worker_downloads_its_packages_where_tokens_are_required() {
+    let tokens_only = Security { tls: false, tokens: true };
+
+    assert_eq!(local(PACKAGE, None, false, tokens_only), Ok(Caller::Worker("w".parse().unwrap())));
+    assert_eq!(local(STATUS, None, false, tokens_only).unwrap_err(), "SQ6201");
+    assert_eq!(refused(ask(PACKAGE, None, None, tokens_only)), "SQ6201");
+    assert_eq!(local(PACKAGE, None, false, STRICT).unwrap_err(), "SQ6201");
 }
