@@ -35,12 +35,15 @@ deploy restricted --set workers.slotsRunAs= --set ingest.ports.readings=8080 || 
 eventually has_pods restricted 8
 
 echo "changing the workers' configuration and number"
+authority() { kubectl --namespace baseline get secret t-squall-authority --output 'jsonpath={.data}'; }
+ca=$(authority)
 masters=$(of_set master .spec.template.metadata.annotations) workers=$(of_set worker .spec.template.metadata.annotations)
 echo 'level = "debug"' >>chart/files/worker.toml
 deploy baseline --set workers.replicas=4 --set workers.storage=20480Mi || fail "$(cat helm.log)"
 eventually has_pods baseline 7
 [ "$(of_set worker .spec.template.metadata.annotations)" != "$workers" ] || fail "the workers would not restart"
 [ "$(of_set master .spec.template.metadata.annotations)" = "$masters" ] || fail "the masters would restart"
+[ "$(authority)" = "$ca" ] || fail "the CA was replaced"
 
 echo "changing the workers' storage"
 refused --cascade=orphan baseline --set workers.storage=30Gi
@@ -56,10 +59,14 @@ deploy baseline --set masters.replicas=5,masters.confirmReplicas=5 || fail "$(ca
 eventually has_pods baseline 9
 refused 'squall masters remove' baseline --set masters.replicas=3
 
-echo "turning TLS on"
+echo "turning TLS off, and on with other certificates"
+refused 'kubectl delete statefulset' baseline --set insecure=true
 refused 'kubectl delete statefulset' baseline --set tls.secretName=all
 kubectl delete statefulset t-squall-{master,worker} --namespace baseline
-deploy baseline --set tls.secretName=all || fail "$(cat helm.log)"
+deploy baseline --set insecure=true || fail "$(cat helm.log)"
+refused 'set insecure=true' baseline --set insecure=false
+kubectl delete statefulset t-squall-{master,worker} --namespace baseline
+deploy baseline --set insecure=false,tls.secretName=all || fail "$(cat helm.log)"
 refused 'kubectl delete statefulset' baseline --set tls.secretName=
 
 echo "passing a number as the image's tag"

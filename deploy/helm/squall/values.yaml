@@ -92,9 +92,12 @@ ingest:
   nodeSelector: {}
   tolerations: []
 
+# Turns off TLS and tokens. Anyone who can reach a pod then has full access to the cluster.
+insecure: false
+
+# By default, the chart makes a CA, a certificate for each pod and an admin token. To use your own certificates, name
 # Secrets containing ca.crt, and POD.crt and POD.key for each pod, such as RELEASE-squall-master-0.crt. Create them with
-# `squall certs issue`, passing the pod's headless service name as --host. Daemons reload a secret that changes. Without
-# secrets, traffic is plain text and anyone who can reach a pod has full access to the cluster.
+# `squall certs issue`, passing the pod's headless service name as --host. Daemons reload a secret that changes.
 tls:
   # One secret per role. Never put ca.key or the other role's keys in them.
   masterSecretName: ""

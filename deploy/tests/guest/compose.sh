@@ -23,9 +23,12 @@ step "starting six containers"
 docker compose --progress plain up --build --detach >up.log 2>&1 || fail "$(cat up.log)"
 builders=$(grep 'exporting to image' up.log | grep -o '\[.*\]' | sort -u)
 [ "$builders" = '[master-1]' ] || fail "the image was not built once: $(cat up.log)"
+docker compose exec -T master-1 cat /etc/squall/tls/ca.crt >ca.crt
+SQUALL_TOKEN=$(docker compose exec -T master-1 cat /var/lib/squall/admin.token)
+export SQUALL_CA=$PWD/ca.crt SQUALL_TOKEN
 eventually is_green 3
 eventually docker compose exec -T master-1 squall status --check
-eventually curl --fail http://127.0.0.1:7401/readyz
+eventually curl --fail --cacert ca.crt https://127.0.0.1:7401/readyz
 
 step "applying a pipeline"
 write_pipeline <<'END'

@@ -4,12 +4,52 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use squall_test_servers::{Port, wait_for};
+use squall_tests::Daemon;
+
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy").canonicalize().unwrap()
 }
 
 fn squall(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_squall")).env_clear().env("HOME", "/nowhere").args(args).output().unwrap()
+}
+
+/// Returns a shell that has `squall` on its path, as the image does.
+pub fn shell() -> Command {
+    let programs = Path::new(env!("CARGO_BIN_EXE_squall")).parent().unwrap();
+    let mut shell = Command::new("sh");
+    shell.env_clear().env("HOME", "/nowhere").env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
+    shell
+}
+
+/// Checks that a master and a worker form a cluster that admits the token in `data`, and nobody without it. `master` and
+/// `worker` are the paths of their certificates, without the extension.
+pub fn check_credentials(master: &Path, worker: &Path, data: &Path) {
+    let port = Port::reserve();
+    let address = port.address();
+    let start = |role: &str, files: &Path, listen: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
+        command.env_clear().args([role, "--listen", listen, "--masters", &address, "--http-listen", ""]);
+        command.arg("--data-dir").arg(data.join(role)).arg("--tls-ca").arg(files.with_file_name("ca.crt"));
+        command.arg("--tls-cert").arg(files.with_extension("crt")).arg("--tls-key").arg(files.with_extension("key"));
+        command.arg("--name").arg(files.file_name().unwrap());
+        if role == "master" {
+            command.arg("--tokens-required");
+        }
+        Daemon::start(&mut command, &data.join(format!("{role}.log"))).unwrap()
+    };
+    let daemons = [start("master", master, &address), start("worker", worker, "127.0.0.1:0")];
+
+    let ca = master.with_file_name("ca.crt");
+    let connect = ["--connect", &address, "--ca", ca.to_str().unwrap()];
+    let token = std::fs::read_to_string(data.join("admin.token")).unwrap();
+    wait_for("a green cluster", || {
+        let status = squall(&[&connect[..], &["--token", token.trim(), "status", "--check"]].concat());
+        let is_green = status.status.success() && String::from_utf8_lossy(&status.stdout).contains("workers    1 of 1");
+        is_green.then_some(()).ok_or_else(|| format!("{status:?} {} {}", daemons[0].said(9), daemons[1].said(9)))
+    });
+    assert_eq!(squall(&[&connect[..], &["status"]].concat()).status.code(), Some(5));
 }
 
 fn files(folder: &Path, extension: &str, found: &mut Vec<PathBuf>) {
@@ -29,6 +69,7 @@ fn every_configuration_is_read_by_the_daemon_that_it_is_for() {
     files(&deploy(), "toml", &mut configs);
     assert!(configs.len() >= 13, "{configs:?}");
     for path in configs {
+        assert!(!std::fs::read_to_string(&path).unwrap().contains("insecure"), "{}", path.display());
         let name = path.file_stem().unwrap().to_str().unwrap();
         let role = ["master", "worker", "node"].into_iter().find(|role| name.starts_with(role)).unwrap();
         let output = squall(&["config", "check", "--role", role, path.to_str().unwrap()]);
@@ -113,6 +154,26 @@ fn every_deployment_runs_slots_as_another_user() {
     for unit in ["squall-worker", "squall-node"] {
         assert_eq!(occurrences(&format!("systemd/{unit}.service"), "\nUser="), 0);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn compose_makes_credentials_once_and_they_run_a_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |path: &str| dir.path().join(path);
+    for volume in ["authority", "master-tls", "worker-tls", "data"] {
+        std::fs::create_dir(at(volume)).unwrap();
+    }
+
+    let make = || {
+        let output =
+            shell().arg(deploy().join("docker/credentials.sh")).arg("data").current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        ["data/admin.token", "master-tls/ca.crt", "worker-tls/worker-3.key"].map(|it| std::fs::read(at(it)).unwrap())
+    };
+    assert_eq!(make(), make());
+    assert!(!at("master-tls/ca.key").exists() && !at("worker-tls/ca.key").exists());
+    check_credentials(&at("master-tls/master-1"), &at("worker-tls/worker-1"), &at("data"));
 }
 
 #[test]

@@ -2,14 +2,21 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use squall_test_servers::{helm_template, wait_for};
 use squall_tests::Daemon;
 
+use crate::deploy::{check_credentials, shell};
+
+fn chart() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/helm/squall")
+}
+
 fn render(values: &[&str]) -> Result<String, String> {
-    helm_template(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/helm/squall"), values)
+    helm_template(&chart(), values)
 }
 
 /// Returns the manifest of this kind for a role.
@@ -22,6 +29,80 @@ fn manifest<'a>(rendered: &'a str, kind: &str, role: &str) -> &'a str {
 fn values<'a>(manifest: &'a str, key: &str) -> Vec<&'a str> {
     let value = |line: &'a str| line.trim_start_matches([' ', '-']).strip_prefix(key)?.strip_prefix(": ");
     manifest.lines().filter_map(value).collect()
+}
+
+/// Returns the shell script of a manifest's first command. Kubernetes turns each `$$` in it into `$`.
+fn script(manifest: &str) -> String {
+    let command = values(manifest, "command")[0].strip_prefix("[sh, -c, ").unwrap();
+    serde_json::from_str::<String>(command.rsplit_once(", ").unwrap().0).unwrap().replace("$$", "$")
+}
+
+#[test]
+fn by_default_the_pods_make_credentials_that_run_a_cluster() {
+    let rendered = render(&[]).unwrap();
+    assert!(!rendered.to_lowercase().contains("insecure"), "{rendered}");
+
+    let dir = tempfile::tempdir().unwrap();
+    let [authority, tls, data] = ["authority", "tls", "data"].map(|name| dir.path().join(name));
+    for folder in [&authority, &tls, &data] {
+        fs::create_dir(folder).unwrap();
+    }
+    for file in ["ca.crt", "ca.key"] {
+        let encoded = values(manifest(&rendered, "Secret", "authority"), file)[0];
+        fs::write(authority.join(file), BASE64_STANDARD.decode(encoded).unwrap()).unwrap();
+    }
+
+    // The second start of the master must keep its token.
+    let mut tokens = Vec::new();
+    for role in ["master", "worker", "master"] {
+        let pods = manifest(&rendered, "StatefulSet", role);
+        let daemon = pods.split_once("      containers:").unwrap().1.split_once("      volumes:").unwrap().0;
+        assert!(!daemon.contains("authority"), "{daemon}");
+
+        let args = values(pods, "args")[0].replace("$(POD_NAME)", &format!("{role}-0"));
+        let mut args: Vec<String> = serde_json::from_str(&args).unwrap();
+        assert!(args[2].split(',').any(|host| host == format!("{role}-0.test-squall-{role}")), "{args:?}");
+        if role == "worker" {
+            // The pod's name does not resolve here.
+            args[2] += ",127.0.0.1";
+        }
+
+        let mut init = shell();
+        init.args(["-c", &script(pods), "credentials"]).args(&args[..3]).args([&authority, &tls, &data]);
+        let output = init.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        tokens.push(fs::read_to_string(data.join("admin.token")).unwrap());
+    }
+
+    assert_eq!(tokens[0], tokens[2]);
+    assert!(!tls.join("ca.key").exists());
+    assert_eq!(tls.join("worker-0.key").metadata().unwrap().permissions().mode() & 0o077, 0);
+    check_credentials(&tls.join("master-0"), &tls.join("worker-0"), &data);
+}
+
+#[test]
+fn plain_text_must_be_asked_for() {
+    let rendered = render(&["insecure=true"]).unwrap();
+    assert!(!rendered.contains("authority"), "{rendered}");
+    assert!(render(&["insecure=true", "tls.secretName=all"]).unwrap_err().contains("turns TLS off"));
+
+    for (role, verb) in [("master", "show"), ("worker", "show-worker")] {
+        let mut show = Command::new(env!("CARGO_BIN_EXE_squall"));
+        show.env_clear()
+            .args(["config", verb, "--effective", "--config"])
+            .arg(chart().join(format!("files/{role}.toml")));
+
+        let pods = manifest(&rendered, "StatefulSet", role);
+        for name in ["SQUALL_INSECURE", "SQUALL_TLS_CA", "SQUALL_TLS_CERT", "SQUALL_TLS_KEY"] {
+            show.env(
+                name,
+                values(pods.split_once(&format!("name: {name}\n")).unwrap().1, "value")[0].trim_matches('"'),
+            );
+        }
+        let output = show.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("/etc/squall/tls"), "{output:?}");
+    }
 }
 
 #[test]
@@ -48,7 +129,7 @@ fn each_role_gets_only_its_own_keys() {
 
 #[test]
 fn readiness_probes_do_not_block_bootstrap_and_each_role_has_a_disruption_budget() {
-    for (settings, scheme) in [(&[][..], "HTTP"), (&["tls.secretName=all"][..], "HTTPS")] {
+    for (settings, scheme) in [(&[][..], "HTTPS"), (&["insecure=true"], "HTTP"), (&["tls.secretName=all"], "HTTPS")] {
         let rendered = render(settings).unwrap();
         for role in ["master", "worker"] {
             let pods = manifest(&rendered, "StatefulSet", role);
@@ -144,10 +225,11 @@ fn daemons_use_a_new_or_an_existing_service_account() {
 
 #[test]
 fn an_aws_role_reaches_only_slots_with_a_token_that_they_can_read() {
-    assert!(!render(&[]).unwrap().contains("aws"));
+    assert!(!render(&["tls.secretName=all"]).unwrap().contains("aws"));
     assert!(render(&["workers.awsRoleArn=streams"]).unwrap_err().contains("awsRoleArn"));
 
-    let rendered = render(&["workers.awsRoleArn=arn:aws:iam::111122223333:role/streams"]).unwrap();
+    let rendered =
+        render(&["tls.secretName=all", "workers.awsRoleArn=arn:aws:iam::111122223333:role/streams"]).unwrap();
     assert!(!manifest(&rendered, "StatefulSet", "master").contains("aws"));
     let pods = manifest(&rendered, "StatefulSet", "worker");
     let variable = |name: &str| values(pods.split_once(&format!("name: {name}\n")).unwrap().1, "value")[0];
@@ -155,9 +237,7 @@ fn an_aws_role_reaches_only_slots_with_a_token_that_they_can_read() {
     assert!(variable("SQUALL_SLOTS_ENVIRONMENT").starts_with("AWS_ROLE_ARN,AWS_WEB_IDENTITY_TOKEN_FILE,"));
     assert!(values(pods, "args")[1].contains(&format!(", {}, ", variable("AWS_WEB_IDENTITY_TOKEN_FILE"))), "{pods}");
 
-    // Kubernetes turns each `$$` in a command into `$`.
-    let script = values(pods, "command")[0].strip_prefix("[sh, -c, ").unwrap().strip_suffix(", share-token]").unwrap();
-    let script = serde_json::from_str::<String>(script).unwrap().replace("$$", "$");
+    let script = script(pods);
     let dir = tempfile::tempdir().unwrap();
     let [token, copy] = ["token", "copy"].map(|name| dir.path().join(name));
     fs::write(&token, "").unwrap();
@@ -192,6 +272,7 @@ fn each_ingest_port_is_forwarded_to_the_workers() {
     assert_eq!(values(manifest(&rendered, "Service", "ingest"), "port"), ["8080", "8081"]);
     let config = manifest(&rendered, "ConfigMap", "ingest");
     assert!(config.contains(".svc.example:8080 ") && config.contains(".svc.example:8081 "), "{config}");
+    assert!(config.contains("port 7501 linger ssl"), "{config}");
     assert_eq!(values(manifest(&rendered, "StatefulSet", "worker"), "initialDelaySeconds"), ["35"]);
 
     for (setting, advice) in [

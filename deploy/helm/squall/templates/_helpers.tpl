@@ -58,6 +58,16 @@ affinity:
               app.kubernetes.io/component: {{ .role }}
 {{- end -}}
 
+{{- /* The source of the pods' certificates: "own" secrets, "generated" by the chart, or "none". */ -}}
+{{- define "squall.tlsMode" -}}
+{{- $tls := .Values.tls -}}
+{{- $hasSecret := or $tls.masterSecretName $tls.workerSecretName $tls.secretName -}}
+{{- if and $hasSecret .Values.insecure -}}
+{{- fail "insecure=true turns TLS off: remove it, or the secrets under tls" -}}
+{{- end -}}
+{{- if $hasSecret }}own{{ else if .Values.insecure }}none{{ else }}generated{{ end -}}
+{{- end -}}
+
 {{- /* Fails unless the TLS values give both roles a secret, or neither, without sharing keys. */ -}}
 {{- define "squall.checkTls" -}}
 {{- $master := .masterSecretName | default .secretName -}}
@@ -102,14 +112,17 @@ affinity:
 {{- end -}}
 {{- end -}}
 
-{{- /* Fails if TLS is turned on or off. The first pod to restart could not reach the others, and would block the rollout. */ -}}
+{{- /* Fails if TLS is turned on or off, or gets another CA. The first pod to restart could not reach the others, and would block the rollout. */ -}}
 {{- define "squall.checkTlsChange" -}}
-{{- $had := false -}}
+{{- $had := "none" -}}
 {{- range dig "spec" "template" "spec" "volumes" (list) .existing -}}
-{{- $had = or $had (eq .name "tls") -}}
+{{- if eq .name "tls" -}}
+{{- $had = ternary "own" "generated" (hasKey . "secret") -}}
 {{- end -}}
-{{- if and .existing (eq $had (empty .secret)) -}}
-{{- fail (printf "TLS cannot be turned on or off one pod at a time: run `kubectl delete statefulset %s-master %s-worker --namespace %s`, which stops the cluster and keeps its data, and upgrade again" .name .name .existing.metadata.namespace) -}}
+{{- end -}}
+{{- if and .existing (ne $had .mode) -}}
+{{- $keep := ternary "set insecure=true to stay without TLS" "keep the values of tls and insecure" (eq $had "none") -}}
+{{- fail (printf "TLS cannot be turned on or off, or get another CA, one pod at a time: %s; or run `kubectl delete statefulset %s-master %s-worker --namespace %s`, which stops the cluster and keeps its data, and upgrade again" $keep .name .name .existing.metadata.namespace) -}}
 {{- end -}}
 {{- end -}}
 

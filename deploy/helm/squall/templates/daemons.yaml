@@ -1,6 +1,8 @@
 {{- $root := . -}}
 {{- $name := include "squall.name" . -}}
 {{- include "squall.checkTls" .Values.tls -}}
+{{- $tls := include "squall.tlsMode" . -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (eq $tls "none") -}}
 {{- include "squall.checkPodSecurity" . -}}
 {{- if kindIs "float64" .Values.image.tag -}}
 {{- fail (printf "image.tag was read as the number %v: put it in quotes, or use --set-string" .Values.image.tag) -}}
@@ -20,7 +22,7 @@
 {{- $existing = lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" $name $role) }}
 {{- end }}
 {{- include "squall.checkStorage" (dict "role" $role "values" $values "existing" $existing) }}
-{{- include "squall.checkTlsChange" (dict "name" $name "secret" $secret "existing" $existing) }}
+{{- include "squall.checkTlsChange" (dict "name" $name "mode" $tls "existing" $existing) }}
 {{- if eq $role "master" }}
 {{- include "squall.checkMasters" (dict "values" $values "existing" $existing) }}
 {{- end }}
@@ -70,6 +72,31 @@ spec:
         # Otherwise each restart would make the daemon's private files accessible to the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      {{- if eq $tls "generated" }}
+      {{- $hosts := printf "$(POD_NAME).%s-%s" $name $role }}
+      {{- if eq $role "master" }}
+      {{- $hosts = printf "%s,localhost,127.0.0.1" (include "squall.dashboardHosts" $root) }}
+      {{- end }}
+      # Only this container gets the CA's key. Helm cannot put a Squall identity into a certificate itself.
+      initContainers:
+        - name: credentials
+          image: "{{ $root.Values.image.repository }}:{{ $root.Values.image.tag }}"
+          imagePullPolicy: {{ $root.Values.image.pullPolicy }}
+          command: [sh, -c, {{ $root.Files.Get "files/credentials.sh" | replace "$" "$$" | toJson }}, credentials]
+          args: {{ list $role "$(POD_NAME)" $hosts "/etc/squall/authority" "/etc/squall/tls" "/var/lib/squall" | toJson }}
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: ["ALL"]
+          resources: {{- toYaml $values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: authority, mountPath: /etc/squall/authority, readOnly: true }
+            - { name: tls, mountPath: /etc/squall/tls }
+            - { name: data, mountPath: /var/lib/squall }
+      {{- end }}
       containers:
         - name: {{ $role }}
           image: "{{ $root.Values.image.repository }}:{{ $root.Values.image.tag }}"
@@ -114,11 +141,14 @@ spec:
             - name: SQUALL_SLOTS_RUN_AS
               value: {{ $apart | quote }}
             {{- end }}
-            {{- if $secret }}
+            {{- if eq $tls "none" }}
             - name: SQUALL_INSECURE
-              value: "false"
-            - name: SQUALL_TLS_CA
-              value: /etc/squall/tls/ca.crt
+              value: "true"
+            {{- range list "CA" "CERT" "KEY" }}
+            - name: SQUALL_TLS_{{ . }}
+              value: ""
+            {{- end }}
+            {{- else }}
             - name: SQUALL_TLS_CERT
               value: "/etc/squall/tls/$(POD_NAME).crt"
             - name: SQUALL_TLS_KEY
@@ -151,14 +181,14 @@ spec:
             {{- end }}
           livenessProbe:
             # The kernel would still accept a TCP probe for a frozen daemon.
-            httpGet: { path: /healthz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }
+            httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             # A master is ready once it knows a leader, and a worker once it reaches a master. This does not block
             # bootstrap, because pods start in parallel and their names resolve before they are ready.
-            httpGet: { path: /readyz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }
+            httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 5
             timeoutSeconds: 3
             {{- if and (eq $role "worker") ($root.Values.ingest).ports }}
@@ -169,7 +199,7 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/squall }
             - { name: config, mountPath: "/etc/squall/{{ $role }}.toml", subPath: "{{ $role }}.toml" }
-            {{- if $secret }}
+            {{- if ne $tls "none" }}
             - { name: tls, mountPath: /etc/squall/tls, readOnly: true }
             {{- end }}
             {{- range $index, $secretName := $secrets }}
@@ -211,7 +241,12 @@ spec:
         {{- end }}
         - name: config
           configMap: { name: {{ $name }} }
-        {{- if $secret }}
+        {{- if eq $tls "generated" }}
+        - name: authority
+          secret: { secretName: {{ $name }}-authority, defaultMode: 0440 }
+        - name: tls
+          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+        {{- else if $secret }}
         - name: tls
           secret:
             secretName: {{ $secret }}
