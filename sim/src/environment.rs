@@ -118,6 +118,7 @@ impl Machine {
             network: Arc::new(breaks),
             disks: Arc::new(Drives { log, packages, lazy: plant == Bug::SkippedSync, seeded_rng: seeded_rng.fork(2) }),
             s3: Arc::new(squall_master::NoS3),
+            read_plan: None,
             retention: RETENTION,
             planning: Planning::Here,
             planted: plant.in_master(),

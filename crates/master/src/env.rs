@@ -10,6 +10,7 @@ pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, 
 use squall_raft::{Contents, Disk, RedbDisk, Retention, StorageError, Writer};
 use squall_types::cluster::MasterName;
 
+use crate::manifests::ReadPlan;
 use crate::stores::blobs::{BlobDisk, FileDisk};
 
 /// The storage for a master's log and packages.
@@ -52,6 +53,8 @@ pub struct Env {
     pub disks: Arc<dyn Disks>,
     /// The client for the cluster's bucket.
     pub s3: Arc<dyn S3>,
+    /// The reader of checkpoints. A master without one cannot run pipelines, and does not compare them with killed ones.
+    pub read_plan: Option<ReadPlan>,
     /// The retention of the Raft log.
     pub retention: Retention,
     /// The thread for CPU-heavy work.
@@ -62,7 +65,7 @@ pub struct Env {
 }
 
 impl Env {
-    /// Returns the real environment of this process, without an S3 client.
+    /// Returns the real environment of this process, without an S3 client or a reader of checkpoints.
     pub fn machine() -> Self {
         Self {
             clock: Arc::new(Machine),
@@ -70,6 +73,7 @@ impl Env {
             network: Arc::new(Machine),
             disks: Arc::new(Machine),
             s3: Arc::new(NoS3),
+            read_plan: None,
             retention: Retention::default(),
             planning: Planning::Aside,
             #[cfg(feature = "simulation")]

@@ -18,6 +18,7 @@ mod health;
 mod injected_bugs;
 mod key_file;
 mod leader;
+pub mod manifests;
 pub mod metrics;
 mod node;
 pub mod offline;

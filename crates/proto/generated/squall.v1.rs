@@ -878,8 +878,8 @@ pub struct SubmitOptions {
     pub hard_memory: bool,
     #[prost(bool, tag = "6")]
     pub hard_cpu: bool,
-    /// With `update`: stops the old version before starting the new one, which loses keyed state unless there are
-    /// checkpoints. If false, a blue-green upgrade transfers the state.
+    /// With `update`: stops the old version before starting the new one. Keyed state without checkpoints then needs
+    /// `start_empty`. If false, a blue-green upgrade transfers the state.
     #[prost(bool, tag = "7")]
     pub in_place: bool,
     /// With `update`: milliseconds that the old version stays on standby after the switch, in case the new one fails.
@@ -899,6 +899,10 @@ pub struct SubmitOptions {
     /// Sinks of a pipeline that get a complete result delete the other keys of their targets. It applies once.
     #[prost(bool, tag = "12")]
     pub delete_stale: bool,
+    /// Accepts a start with empty state. If false, a new pipeline that would overwrite the totals of a killed one fails
+    /// with SQ5045, and an update `in_place` that would lose keyed state with SQ5050.
+    #[prost(bool, tag = "13")]
+    pub start_empty: bool,
 }
 /// The options of a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1249,9 +1253,12 @@ pub struct RebalanceRequest {
     #[prost(uint32, optional, tag = "5")]
     pub max_slots: ::core::option::Option<u32>,
     /// Applies when a component needs more executors than it has tasks. Stops the old processes before starting the new
-    /// ones, which loses keyed state unless there are checkpoints. If false, a blue-green upgrade transfers the state.
+    /// ones. If false, a blue-green upgrade transfers the state.
     #[prost(bool, tag = "6")]
     pub in_place: bool,
+    /// With `in_place`: accepts the loss of keyed state that has no checkpoints.
+    #[prost(bool, tag = "7")]
+    pub start_empty: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RebalanceResponse {
@@ -1371,8 +1378,8 @@ pub struct RollbackRequest {
     /// The version to restore. 0 selects the previous version.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// Stops the running version before starting the earlier one, which loses keyed state unless there are checkpoints. If
-    /// false, the rollback is a blue-green upgrade.
+    /// Stops the running version before starting the earlier one. Keyed state without checkpoints then needs
+    /// `discard_state`. If false, the rollback is a blue-green upgrade.
     #[prost(bool, tag = "4")]
     pub in_place: bool,
     /// While the earlier version is on standby: resumes it from its keyed state at the switch. If false, it receives the
@@ -2924,6 +2931,9 @@ pub struct PipelineRequest {
     /// Keeps the new version without a trial, even if it does not work.
     #[prost(bool, tag = "14")]
     pub ignore_failures: bool,
+    /// See `SubmitOptions.start_empty`.
+    #[prost(bool, tag = "15")]
+    pub start_empty: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckPipelineResponse {

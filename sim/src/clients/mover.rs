@@ -72,8 +72,7 @@ async fn carry_out(change: Change, master: Channel, request: RequestId) -> Resul
         }
         Change::Spread { executors } => {
             let parallelism = [("count".to_owned(), executors)].into();
-            let request =
-                v1::RebalanceRequest { mutation, name, parallelism, evenly: true, max_slots: None, in_place: false };
+            let request = v1::RebalanceRequest { mutation, name, parallelism, evenly: true, ..Default::default() };
             topologies.rebalance(request).await?;
         }
         Change::Submit { keep_old_ms } => {

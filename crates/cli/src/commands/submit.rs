@@ -61,7 +61,7 @@ pub struct TopologyArgs {
     update: bool,
     #[command(flatten)]
     edit: EditArgs,
-    /// With --update: stop the old version before starting the new one, which discards keyed state unless there are checkpoints
+    /// With --update: stop the old version before starting the new one; keyed state without checkpoints then needs --start-empty
     #[arg(long, requires = "update")]
     in_place: bool,
     /// With --update: keep the old version on standby this long, in case the new one fails [default: 60s]
@@ -175,10 +175,6 @@ impl TopologyArgs {
             value.into_iter().for_each(|value| prepared.submission.set(key, duration::format(value).into()));
         }
 
-        if self.from.path().is_none() {
-            Box::pin(self.empty_start.check_submission(session, &prepared.submission)).await?;
-        }
-
         // The masters review an update.
         let review = if self.update { None } else { self.from.review(&mut prepared.submission, &self.edit).await? };
         self.from.add_to(&mut prepared.submission, review.as_ref())?;
@@ -226,6 +222,7 @@ impl TopologyArgs {
             reset: if self.update { self.edit.reset.clone() } else { Vec::new() },
             rebuild: self.edit.rebuild().filter(|_| self.update),
             delete_stale: self.update && self.edit.delete_stale,
+            start_empty: self.empty_start.start_empty,
             keep_old_ms: self
                 .keep_old
                 .map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))

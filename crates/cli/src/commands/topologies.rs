@@ -86,10 +86,12 @@ pub struct RebalanceArgs {
     /// For a Storm jar: pause the spouts for this long first [default: the message timeout]
     #[arg(short = 'w', value_name = "SECONDS", hide = true)]
     pub pause: Option<u32>,
-    /// If more tasks are needed, stop the current version before starting the new one, which discards keyed state
-    /// unless there are checkpoints
+    /// If more tasks are needed, stop the current version before starting the new one
     #[arg(long, requires = "parallelism")]
     pub in_place: bool,
+    /// With --in-place: accept the loss of keyed state that has no checkpoints
+    #[arg(long, requires = "in_place")]
+    pub start_empty: bool,
 }
 
 /// Arguments of `squall rollback`.
@@ -98,8 +100,7 @@ pub struct RollbackArgs {
     /// Topology and version to restore [default: the previous version]
     #[arg(value_name = "NAME[@VERSION]", value_parser = versioned)]
     what: (String, u64),
-    /// Stop the current version before starting the earlier one, which discards keyed state
-    /// unless there are checkpoints
+    /// Stop the current version before starting the earlier one; keyed state without checkpoints then needs --discard-state
     #[arg(long)]
     in_place: bool,
     /// Resume a version that is on standby from its own keyed state, which discards the changes since the switch;
@@ -157,6 +158,7 @@ impl RebalanceArgs {
             evenly: self.evenly,
             max_slots: self.max_slots,
             in_place: self.in_place,
+            start_empty: self.start_empty,
         }
     }
 }

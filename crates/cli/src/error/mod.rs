@@ -294,6 +294,8 @@ impl CliError {
             Self::NotYet { .. } => Exit::NotYet,
             Self::Refused(failure) => match failure.grpc {
                 tonic::Code::Unauthenticated | tonic::Code::PermissionDenied => Exit::Denied,
+                // `squall run` refuses the same start itself, and both want a flag.
+                _ if failure.code == squall_control::edit::Overwrite::CODE => Exit::Usage,
                 _ => Exit::Failed,
             },
             Self::Demo(_)

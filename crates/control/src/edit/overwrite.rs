@@ -19,6 +19,16 @@ pub struct Overwrite {
     pub sink: String,
 }
 
+impl Overwrite {
+    /// The code of a refused start.
+    pub const CODE: Code = Code::new(5045);
+
+    /// Finds totals that a run would overwrite, if it keeps no state and continues from a position on a server.
+    pub fn without_state(plan: &Plan) -> Option<Self> {
+        find(plan, |source, _| source.facts.position != Position::Own && source.facts.history != History::Snapshot)
+    }
+}
+
 /// The reason why a restored pipeline starts only when it is named.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeldBack {

@@ -67,7 +67,7 @@ test("a topology is deactivated, activated, rebalanced, rolled back and killed",
 
   await test.step("roll back", async () => {
     await page.getByRole("link", { name: "Views" }).click();
-    await cluster.submit(ticks("ticks", 3), "--update", "--in-place");
+    await cluster.submit(ticks("ticks", 3), "--update", "--in-place", "--start-empty");
     await expect(card(page, "factor").getByText("3", { exact: true })).toBeVisible();
     await page.getByRole("link", { name: "Versions" }).click();
     await expect(card(page, "Changes").getByRole("deletion").first()).toContainText("SELECT n * 2");

@@ -57,7 +57,10 @@ async fn a_rebalance_and_the_keyed_state_survive_an_update_and_its_rollback() {
     assert!(!warnings.contains("discarded") && executors() == 6, "{warnings}");
     stderr(&cluster.squall(&["deactivate", "oracle", "--wait"]), true);
     oracle.is_counted().await;
-    stderr(&oracle.version(&cluster, &["--update", "--in-place", "--reset-parallelism", "--wait"]), true);
+    stderr(
+        &oracle.version(&cluster, &["--update", "--in-place", "--start-empty", "--reset-parallelism", "--wait"]),
+        true,
+    );
     assert_eq!(executors(), 4);
 }
 
@@ -83,7 +86,10 @@ async fn a_worker_follows_a_desired_state_of_more_than_4_mib() {
 async fn kill_leaves_no_process_even_if_a_slot_died_while_its_daemon_was_down() {
     let cluster = Whole::start(1, 1);
     let oracle = Oracle::submit(&cluster);
-    stderr(&oracle.version(&cluster, &["--update", "--in-place", "--set", "spawns=true", "--wait"]), true);
+    stderr(
+        &oracle.version(&cluster, &["--update", "--in-place", "--start-empty", "--set", "spawns=true", "--wait"]),
+        true,
+    );
     let slots = cluster.running("oracle").await;
     let file = cluster.folder().join("books/children");
     let children = || std::fs::read_to_string(&file).unwrap_or_default().lines().map(str::to_owned).collect::<Vec<_>>();

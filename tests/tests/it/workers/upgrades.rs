@@ -167,7 +167,7 @@ async fn a_program_with_an_older_sdk_outlives_its_daemon_moves_and_is_replaced_i
     assert!(slots.len() == 1 && slots.is_subset(&before), "{slots:?}");
     oracle.makes_progress().await;
     taken(&cluster.squall(&["undrain", "worker-2"]));
-    taken(&oracle.of_today().version(&cluster, &["--update", "--in-place", "--wait"]));
+    taken(&oracle.of_today().version(&cluster, &["--update", "--in-place", "--start-empty", "--wait"]));
     oracle.makes_progress().await;
     oracle.is_whole().await;
 }
@@ -281,7 +281,7 @@ async fn without_spare_capacity_a_new_version_is_refused_or_replaces_the_old_one
     let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(refused.contains("SQ5030") && refused.contains("--in-place"), "{refused}");
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
-    taken(&oracle.version(&cluster, &["--update", "--in-place", "--wait"]));
+    taken(&oracle.version(&cluster, &["--update", "--in-place", "--start-empty", "--wait"]));
     assert_eq!(version(&cluster), 2);
     oracle.makes_progress().await;
     oracle.is_whole().await;
@@ -289,7 +289,7 @@ async fn without_spare_capacity_a_new_version_is_refused_or_replaces_the_old_one
 
 /// Replaces the oracle in place with a version that fails to prepare, so that its processes crash repeatedly.
 fn crashes(cluster: &Whole, oracle: &Oracle) {
-    let said = oracle.version(cluster, &["--update", "--in-place", "--wait", "--set", "refuses=true"]);
+    let said = oracle.version(cluster, &["--update", "--in-place", "--start-empty", "--wait", "--set", "refuses=true"]);
     let said = (said.status.success(), String::from_utf8_lossy(&said.stderr).into_owned());
     assert!(!said.0 && said.1.contains("this version isn't to run"), "{said:?}");
     assert!(cluster.json(&["describe", "oracle"]).expect("it is there").to_string().contains("SQ8009"));

@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use squall_control::edit::{Plan, SAVEPOINT_PLAN_FILE};
+use squall_control::edit::SAVEPOINT_PLAN_FILE;
 use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
 use squall_runtime::checkpoint::format::Manifest;
@@ -31,8 +31,6 @@ pub(super) struct File {
     pub name: String,
     pub request: v1::PipelineRequest,
     pub pipeline: Pipeline,
-    /// The folder that has the pipeline's scripts and other files.
-    folder: PathBuf,
     /// Whether the request has a savepoint.
     pub resumes: bool,
     large: Vec<(String, Package)>,
@@ -115,7 +113,7 @@ impl File {
         request.params.retain(|name, _| document.get("params").is_some_and(|params| params.get(name).is_some()));
         let params = Vec::from_iter(request.params.clone());
         let parse = || Ok(Pipeline::parse(&path.to_string_lossy(), &contents, &params)?);
-        let Found { pipeline, folder, files } = lookup::find(path, parse)?;
+        let Found { pipeline, files } = lookup::find(path, parse)?;
         request.text = pipeline.text_to_submit(&request.text);
 
         let mut large = Vec::new();
@@ -143,12 +141,7 @@ impl File {
         request.blobs.extend(large.iter().map(|(name, package)| (name.clone(), package.id.to_string())));
 
         let name = pipeline.name().to_owned();
-        Ok(Self { path: path.to_owned(), name, request, pipeline, folder, resumes: false, large, savepoint: None })
-    }
-
-    /// Returns the plan against which edits are reviewed.
-    pub(super) fn plan(&self) -> Result<Plan, CliError> {
-        lookup::within(&self.folder, || Ok(self.pipeline.plan()?))
+        Ok(Self { path: path.to_owned(), name, request, pipeline, resumes: false, large, savepoint: None })
     }
 
     /// Makes a new pipeline start from a savepoint.

@@ -136,6 +136,7 @@ impl ApplyArgs {
             reset: self.edit.reset.clone(),
             rebuild: self.edit.rebuild(),
             delete_stale: self.edit.delete_stale,
+            start_empty: self.empty_start.start_empty,
             ..Default::default()
         };
 
@@ -195,8 +196,6 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     if let Some(code) = failures.end("nothing was changed") {
         return Ok(code);
     }
-
-    Box::pin(check_starts(args, session, &files, &changes)).await?;
 
     let pruned = match args.group.as_ref().filter(|_| args.prune) {
         Some(group) => prune::find(session, group, &changes).await?,
@@ -260,22 +259,6 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
 
     _ = session.show(&report)?;
     Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
-}
-
-/// Refuses a new pipeline that would overwrite the totals of a killed one.
-async fn check_starts(
-    args: &ApplyArgs,
-    session: &mut Session,
-    files: &[File],
-    changes: &[v1::PipelineChange],
-) -> Result<(), CliError> {
-    let mut empty = Vec::new();
-    for (file, change) in files.iter().zip(changes) {
-        if change.action() == Action::Create && !file.resumes {
-            empty.push((file.name.clone(), file.plan()?));
-        }
-    }
-    args.empty_start.check(session, empty).await
 }
 
 /// Prints the warnings of a change, except those that the diff of its `preview` has shown.

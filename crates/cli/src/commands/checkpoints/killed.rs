@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use squall_control::edit::Plan;
 use squall_proto::v1;
 use squall_proto::v1::checkpoints_client::CheckpointsClient;
 use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_last_savepoint, write_savepoint};
@@ -13,7 +12,6 @@ use squall_types::duration;
 use squall_types::topology::Checkpoints;
 use tempfile::{NamedTempFile, TempPath};
 
-use super::earlier_plan::plan_in;
 use super::masters::MastersStore;
 use super::source::no_checkpoint;
 use crate::client::{Client, Session};
@@ -45,21 +43,6 @@ pub(super) async fn find(session: &mut Session, name: &str, id: &str) -> Result<
         "the masters keep no checkpoint{which} of a killed topology {name}; if it is still stopping, wait until it is \
          gone from `squall topologies`"
     )))
-}
-
-/// Returns the name and the plan of each killed pipeline whose checkpoint is kept, newest first.
-pub(super) async fn plans(session: &mut Session) -> Result<Vec<(String, Plan)>, CliError> {
-    let kept = fetch(session, None).await?.checkpoints;
-
-    let mut plans = Vec::new();
-    for killed in kept.into_iter().rev() {
-        let Some(latest) = Head::decode(&killed.head)?.latest else { continue };
-        let name = killed.topology.clone();
-
-        let store = Arc::new(MastersStore::of_killed(killed, Client::new(&session.settings)?));
-        plans.extend(plan_in(&Manifest::read(store, &latest).await?).map(|plan| (name, plan)));
-    }
-    Ok(plans)
 }
 
 /// A copy of a killed topology's checkpoint.

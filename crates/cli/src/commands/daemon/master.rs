@@ -45,6 +45,6 @@ pub(super) async fn start(
     stop: &mut Stop,
 ) -> Result<Option<(Node, Ready)>, CliError> {
     let data_dir = config.data_dir.clone();
-    let env = Env { s3: super::s3::client(), ..Env::machine() };
+    let env = super::env::of_master(super::s3::client());
     lifecycle::ready(Node::start(config, secured, env).await?, data_dir, stop).await
 }

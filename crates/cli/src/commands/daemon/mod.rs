@@ -2,6 +2,7 @@
 
 mod args;
 mod background;
+mod env;
 mod hangup;
 mod lifecycle;
 mod master;

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use squall_daemon::config::{self, Configured, Effective, Layers};
 use squall_daemon::http::Readiness;
-use squall_master::Env;
 use squall_master::config::MasterConfig;
 use squall_worker::config::WorkerConfig;
 
@@ -112,7 +111,7 @@ pub fn node(config: &Path, output: Output) -> Result<ExitCode, CliError> {
 async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Result<ExitCode, CliError> {
     let mut stop = Stop::new(false)?;
     let s3 = super::s3::client();
-    let env = Env { s3: s3.clone(), ..Env::machine() };
+    let env = super::env::of_master(s3.clone());
     let secured = (squall_master::Secured::of(&master, &env)?, squall_worker::Secured::of(&worker, now())?);
     let _reloads = reload_on_hangup([secured.0.certificate(), secured.1.certificate()])?;
     let folders = [master.data_dir.clone(), worker.data_dir.clone()];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use squall::TopologyBuilder;
 use squall::store::{DirectoryStore, Store, StoreError};
-use squall_control::edit::{PLAN, Plan, Review};
+use squall_control::edit::{Overwrite, PLAN, Plan, Review};
 use squall_pipeline::Pipeline;
 
 use crate::commands::checkpoints::{Earlier, EditArgs, FromArgs, latest_manifest, plan_in, review};
@@ -43,6 +43,21 @@ pub(super) fn keep_revision(
 fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|source| CliError::System { what: "start the runtime", source })
+}
+
+/// Refuses a run that keeps no state, if a server remembers what it has counted. Its totals would lack the rows of
+/// earlier runs, and a later run would lack its rows.
+pub(super) fn check_without_state(pipeline: &Pipeline) -> Result<(), CliError> {
+    let Some(Overwrite { source, sink }) = Overwrite::without_state(&pipeline.plan()?) else { return Ok(()) };
+
+    Err(CliError::Unusable {
+        code: Overwrite::CODE,
+        what: format!(
+            "this run keeps no state, but `{source}` continues from a position that its server keeps, so `{sink}` would \
+             replace the totals of one run with those of the next"
+        ),
+        next: "to keep the totals, pass --state DIR; to count from zero, pass --start-empty".to_owned(),
+    })
 }
 
 /// Refuses an edit that would leave a target wrong, and gives `topology` its stored names.

@@ -32,6 +32,9 @@ pub struct RunArgs {
     /// Save checkpoints or the sources' positions in this folder, and resume from them
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
+    /// Without --state: count from zero, even if a source continues from a position that its server keeps
+    #[arg(long, conflicts_with = "continues")]
+    start_empty: bool,
     #[command(flatten)]
     from: FromArgs,
     #[command(flatten)]
@@ -136,6 +139,9 @@ pub(super) fn run_once(
     if !resumes {
         pipeline.require_choices()?;
         pipeline.add_required_checkpoints(&mut topology);
+    }
+    if !resumes && !args.start_empty {
+        super::resume::check_without_state(&pipeline)?;
     }
     let review = super::resume::continue_from(args.state.as_deref(), &args.from, &args.edit, &mut topology)?;
     let program = topology.build().map_err(PipelineError::Topology)?;

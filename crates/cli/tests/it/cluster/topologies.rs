@@ -40,9 +40,12 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
     // The previous version is still on standby, and resumes.
     assert_eq!(up.run("rollback word-count@1 --discard-state --wait").1, "word-count is rolled back as version 1\n");
-    let again = format!("submit {program} --update --in-place --wait");
+    let again = format!("submit {program} --update --in-place --start-empty --wait");
     assert_eq!(up.run(&again).1, "word-count is submitted as version 3\n");
-    assert_eq!(up.run("rollback word-count@1 --in-place --wait").1, "word-count is rolled back as version 4\n");
+    assert_eq!(
+        up.run("rollback word-count@1 --in-place --discard-state --wait").1,
+        "word-count is rolled back as version 4\n"
+    );
     let versions = up.json("versions word-count");
     let current: Vec<_> = versions["versions"].as_array().unwrap().iter().map(|it| it["current"] == true).collect();
     assert_eq!(current.iter().rev().position(|is| *is), Some(0), "{versions}");

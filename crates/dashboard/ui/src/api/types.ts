@@ -566,6 +566,8 @@ export interface PipelineRequest {
   reset?: string[];
   /** With `rebuild`: replays Kafka topics from this Unix time, instead of from where the pipeline started. */
   since_ms?: number | null;
+  /** Accepts a start with empty state, even if that overwrites totals or loses keyed state. */
+  start_empty?: boolean;
   /** A pipeline, in TOML or SQL. At most 256 KiB. */
   text?: string;
   /** Moves an existing pipeline to the leader's release. */

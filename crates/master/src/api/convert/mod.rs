@@ -259,6 +259,7 @@ pub(crate) fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOpti
         reset: Vec::new(),
         rebuild: None,
         delete_stale: false,
+        start_empty: false,
     }
 }
 

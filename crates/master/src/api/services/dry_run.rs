@@ -11,7 +11,7 @@ use squall_types::codes;
 
 use super::rollback::{self, Undo};
 use super::upgrade::{self, UpgradeOptions};
-use super::{checkpoint_rules, costs, edits, enabling, read, rebalance, staged_rows, state_moves};
+use super::{checkpoint_rules, costs, edits, empty_start, enabling, read, rebalance, staged_rows, state_moves};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
@@ -35,7 +35,10 @@ async fn preview(
     sees_rows: bool,
 ) -> Answer<v1::PlanResponse> {
     let notes = match &mut what {
-        What::Submit(header) => edits::review(core, header).await?.notes(),
+        What::Submit(header) => {
+            empty_start::check_new(core, header).await?;
+            edits::review(core, header).await?.notes()
+        }
         What::Rollback(request) => {
             staged_rows::review_rollback(core, request).await?;
             edits::review_rollback(core, request).await?;
@@ -77,7 +80,10 @@ fn planned(
     }
     let (mut in_place, mut costs) = (Vec::new(), Vec::new());
     let version = version_of(state, &what)?;
-    version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.options))?;
+    if let Some(it) = &version {
+        empty_start::check_in_place(state, &it.name, it.options)?;
+        checkpoint_rules::admit(state, &it.name, &it.to, it.options)?;
+    }
     if let Some(it) = version.as_ref().filter(|it| it.options.update)
         && let Some(old) = enabling::predecessor(state, &it.name, &it.to)
     {
@@ -188,7 +194,7 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
             Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, options)))
         }
         What::Rebalance(request) => {
-            let options = rebalance::upgrade_options(request.in_place);
+            let options = rebalance::upgrade_options(request);
             let grown = rebalance::with_enough_tasks(state, &read::rebalance(request.clone())?)?;
             Ok(grown.map(|submit| Versioned::submitted(submit, true, options)))
         }
@@ -196,7 +202,7 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
             let (name, to) = read::earlier(request)?;
             let has_program = upgrade::has_package(state, &name, to);
             let (to, _) = rollback::target(state, &name, to, request.reset_parallelism)?;
-            Ok(Some(Versioned { name, to, has_program, options: UpgradeOptions::back(request.in_place) }))
+            Ok(Some(Versioned { name, to, has_program, options: UpgradeOptions::of_rollback(request) }))
         }
         What::Kill(_) | What::Drain(_) => Ok(None),
     }

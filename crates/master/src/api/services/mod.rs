@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 mod costs;
 mod dry_run;
 mod edits;
+mod empty_start;
 mod enabling;
 mod kill;
 pub(crate) mod link;

@@ -3,15 +3,24 @@
 use std::time::Duration;
 
 use squall_control::{Deployed, Rebalance, State, Submit};
+use squall_proto::v1;
 
 use super::upgrade::UpgradeOptions;
 use super::{overrides, read};
 use crate::api::fault::Answer;
 
-/// Returns the options for a version with more tasks. It runs the same program, so the old version needs no standby
-/// period.
-pub(crate) const fn upgrade_options(in_place: bool) -> UpgradeOptions {
-    UpgradeOptions { update: true, in_place, standby_period: Duration::ZERO, reset_parallelism: false }
+/// The options for a version that runs the same program, so that the old version needs no standby period.
+pub(crate) const SAME_PROGRAM: UpgradeOptions = UpgradeOptions {
+    update: true,
+    in_place: false,
+    start_empty: false,
+    standby_period: Duration::ZERO,
+    reset_parallelism: false,
+};
+
+/// Returns the options for the version with more tasks that a rebalance may need.
+pub(crate) const fn upgrade_options(request: &v1::RebalanceRequest) -> UpgradeOptions {
+    UpgradeOptions { in_place: request.in_place, start_empty: request.start_empty, ..SAME_PROGRAM }
 }
 
 /// Returns a version with enough tasks for a rebalance, or `None` if the current one has enough or has no program.

@@ -16,8 +16,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
 use super::{
-    checkpoint_rules, dry_run, edits, logs, overrides, read, rebalance, scaling, staged_rows, state_moves, upgrade,
-    waiting_secrets,
+    checkpoint_rules, dry_run, edits, empty_start, logs, overrides, read, rebalance, scaling, staged_rows, state_moves,
+    upgrade, waiting_secrets,
 };
 use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
@@ -152,6 +152,7 @@ impl TopologiesService {
         if matches!(state.answered(meta.request, now), Ok(Some(_))) {
             return Ok(());
         }
+        empty_start::check_in_place(&state, name, options)?;
         checkpoint_rules::admit(&state, name, to, options)
     }
 
@@ -262,6 +263,7 @@ impl Topologies for TopologiesService {
         let mut header = parts.header().await?;
         let meta = read::meta(header.mutation.clone(), context)?;
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
+        empty_start::check_new(&self.0, &header).await?;
         let reviewed = edits::review(&self.0, &mut header).await?;
         let (mut submit, size) = read::submit(header)?;
         let warnings = upgrade::prepare(&self.0.read(), &mut submit, options)?;
@@ -372,7 +374,7 @@ impl Topologies for TopologiesService {
         let context = read::context(&request)?;
         let request = request.into_inner();
         let meta = read::meta(request.mutation.clone(), context)?;
-        let options = rebalance::upgrade_options(request.in_place);
+        let options = rebalance::upgrade_options(&request);
         let rebalance = read::rebalance(request)?;
         let name = rebalance.name.clone();
         let grown = rebalance::with_enough_tasks(&self.0.read(), &rebalance)?;
@@ -412,7 +414,7 @@ impl Topologies for TopologiesService {
         if let Some(submit) = more_tasks {
             // The request's ID goes to the last command, so that a retry completes the change.
             let first = ProposalMeta { expected: meta.expected.take(), ..self.0.renewed(meta.clone()) };
-            version = convert::version(&self.submit_as(first, submit, rebalance::upgrade_options(false)).await?.0);
+            version = convert::version(&self.submit_as(first, submit, rebalance::SAME_PROGRAM).await?.0);
         }
         let outcome = self.0.decide(meta, Command::Autoscale(change)).await?;
         Ok(Response::new(v1::AutoscaleResponse { applied: Some(convert::applied(&outcome)), version }))
@@ -456,7 +458,7 @@ impl Topologies for TopologiesService {
         } else {
             // The state exists only in the processes, so they hand it to a copy of their version.
             let copy = rebalance::version(&topology, overrides::with_tasks(&topology, &[].into())?, None)?;
-            self.submit_as(meta, copy, rebalance::upgrade_options(false)).await?
+            self.submit_as(meta, copy, rebalance::SAME_PROGRAM).await?
         };
         Ok(self.submitted(&outcome, &name, warnings).await)
     }
@@ -498,7 +500,7 @@ impl Topologies for TopologiesService {
             edits::review_rollback(&self.0, &request).await?;
         }
 
-        let options = upgrade::UpgradeOptions::back(request.in_place);
+        let options = upgrade::UpgradeOptions::of_rollback(&request);
         self.admit(&meta, &name, &Target::Earlier(to), options)?;
         let (is_blue_green, (target, warnings)) = {
             let state = self.0.read();

@@ -32,6 +32,8 @@ pub(crate) struct UpgradeOptions {
     pub update: bool,
     /// Stops the old version first, and reuses its slots.
     pub in_place: bool,
+    /// Accepts the loss of keyed state that `in_place` causes without checkpoints.
+    pub start_empty: bool,
     pub standby_period: Duration,
     /// Discards the values that rebalances have set.
     pub reset_parallelism: bool,
@@ -39,7 +41,13 @@ pub(crate) struct UpgradeOptions {
 
 impl Default for UpgradeOptions {
     fn default() -> Self {
-        Self { update: false, in_place: false, standby_period: DEFAULT_STANDBY, reset_parallelism: false }
+        Self {
+            update: false,
+            in_place: false,
+            start_empty: false,
+            standby_period: DEFAULT_STANDBY,
+            reset_parallelism: false,
+        }
     }
 }
 
@@ -48,6 +56,7 @@ impl UpgradeOptions {
         options.map_or_else(Self::default, |options| Self {
             update: options.update,
             in_place: options.in_place,
+            start_empty: options.start_empty,
             standby_period: options.keep_old_ms.map_or(DEFAULT_STANDBY, Duration::from_millis).min(MAX_STANDBY),
             reset_parallelism: options.reset_parallelism,
         })
@@ -56,6 +65,11 @@ impl UpgradeOptions {
     /// Returns the options for a rollback.
     pub(crate) fn back(in_place: bool) -> Self {
         Self { update: true, in_place, ..Self::default() }
+    }
+
+    /// Returns the options that a request for a rollback sets.
+    pub(crate) fn of_rollback(request: &v1::RollbackRequest) -> Self {
+        Self { start_empty: request.discard_state, ..Self::back(request.in_place) }
     }
 
     pub(crate) fn to(self, name: TopologyName, to: Target) -> Upgrade {

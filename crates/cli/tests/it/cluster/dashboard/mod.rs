@@ -6,4 +6,5 @@ mod editor;
 pub mod http;
 mod live;
 mod local;
+mod losses;
 mod pipelines;

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import type { PipelineRequest } from "../../api/types";
 
-export type Choices = Pick<PipelineRequest, "rebuild" | "since_ms" | "delete_stale" | "reset">;
+export type Choices = Pick<PipelineRequest, "rebuild" | "since_ms" | "delete_stale" | "reset" | "start_empty">;
 
 interface ChoicesProps {
   /** Called when an input changes, which outdates the preview. */

@@ -15,6 +15,8 @@ import { type Choices, EditChoices } from "./choices";
 
 /** The codes of an edit that does not fit the pipeline's state, and of one that would leave a target wrong. */
 const NEEDS_CHOICE = ["SQ5031", "SQ5044"];
+/** The codes of a start with empty state that would overwrite totals, and of one that would lose keyed state. */
+const NEEDS_EMPTY_START = ["SQ5045", "SQ5050"];
 
 const EDITS: Record<string, string> = {
   "same-results": "The results stay the same.",
@@ -118,6 +120,11 @@ export function Review({ draft, onClose }: { draft: PipelineRequest; onClose: ()
         {plan?.value && !sending && <Plan change={plan.value} draft={draft} />}
       </div>
       <footer>
+        {failure && NEEDS_EMPTY_START.includes(failure.code) && (
+          <button type="button" class="button" onClick={() => preview({ ...choices, start_empty: true })}>
+            Preview with empty state
+          </button>
+        )}
         {failure && (
           <button type="button" class="button" onClick={() => preview(choices)}>
             Preview again

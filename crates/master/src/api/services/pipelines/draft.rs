@@ -214,6 +214,7 @@ impl Draft {
         options.reset.clone_from(&request.reset);
         options.rebuild = request.rebuild;
         options.delete_stale = request.delete_stale;
+        options.start_empty = request.start_empty;
 
         let mut review = None;
         if let Some(existing) = &existing {

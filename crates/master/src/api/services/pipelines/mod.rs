@@ -8,9 +8,8 @@ mod sharing;
 
 use std::sync::Arc;
 
-use squall_control::edit::{PLAN, may_overwrite};
-use squall_control::{Command, Deployed, Origin, Refusal, State, Subject};
-use squall_proto::v1::pipeline_change::{Action, Edit};
+use squall_control::{Command, Deployed, Origin, Refusal, Subject};
+use squall_proto::v1::pipeline_change::Action;
 use squall_proto::v1::{self, pipelines_server::Pipelines};
 use squall_types::Code;
 use squall_types::cluster::{Revision, UserName};
@@ -19,7 +18,7 @@ use tonic::{Request, Response, Status};
 use self::draft::Draft;
 use super::pipeline_input::{self as input, Input};
 use super::topologies::TopologiesService;
-use super::{dry_run, edits, read, upgrade};
+use super::{dry_run, edits, empty_start, read, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -73,7 +72,6 @@ impl PipelinesService {
             let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
             draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
-            draft.change.warnings.extend(unused_checkpoint(&state, &draft));
         }
 
         let shared = sharing::check(&state, &draft)?;
@@ -105,6 +103,8 @@ impl PipelinesService {
         if let Some(expected) = meta.expected.filter(|expected| *expected != revision()) {
             return Err(conflict(expected).into());
         }
+
+        empty_start::check_new(&self.0, &header).await?;
 
         let finish = upgrade::await_trial(&self.0, &name).await?;
         if finish.is_some() || activates {
@@ -142,22 +142,6 @@ impl PipelinesService {
         change.warnings.extend(submitted.warnings);
         Ok(v1::PipelineChange { version: submitted.version, applied: submitted.applied, ..change })
     }
-}
-
-/// Returns a warning if a new pipeline starts empty, although a killed one of its name may have left totals behind.
-///
-/// The CLI reads that pipeline's checkpoint, and refuses such a start. Other clients get only this warning.
-fn unused_checkpoint(state: &State, draft: &Draft) -> Option<String> {
-    let name = &draft.name;
-    let is_kept = state.killed_checkpoints().iter().any(|it| it.topology == *name);
-    if !is_kept || draft.change.edit() != Edit::Unspecified {
-        return None;
-    }
-
-    let plan = PLAN.get(&read::topology(&draft.header.description).ok()?.config)?;
-    may_overwrite(&plan).then(|| {
-        format!("{name} counts from zero, and does not use the checkpoint of the killed {name}; `squall apply FILE --resume` does")
-    })
 }
 
 #[tonic::async_trait]
