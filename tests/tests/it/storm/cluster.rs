@@ -59,6 +59,27 @@ fn status_and_logs_show_errors_hung_calls_and_crashes(cluster: &Whole) {
     await_output(cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
 }
 
+#[test]
+fn a_drain_delivers_an_untracked_tuple_or_reports_it() {
+    let project = Project::new();
+    let cluster = Whole::start(1, 2);
+    let mut submit = cluster.verb(&["jar", "--wait", "-c", &format!("out={}", project.out()), "-c", &quick_workers()]);
+    project.succeed(submit.args(["test.jar", "Untracked"]).arg(project.path("emitted")));
+    project.await_lines("object", 1);
+
+    let workers = cluster.json(&["workers"]).unwrap();
+    let busy = workers["workers"].as_array().unwrap().iter().find(|it| it["executors"].as_u64() > Some(0)).unwrap();
+    cluster.json(&["drain", busy["name"].as_str().unwrap(), "--wait"]).unwrap();
+    project.await_lines("text", 100);
+
+    wait_for("the objects, or red status", || {
+        let objects = project.lines().iter().filter(|line| line.ends_with("object")).count();
+        let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
+        let is_reported = status.starts_with("red") && status.contains("SQ9055");
+        if objects == 100 || is_reported { Ok(()) } else { Err(format!("{objects} objects; {status}")) }
+    });
+}
+
 /// The expected lines, and that no message is lost, were recorded from Storm 2.8.3 with Nimbus and supervisors. It ran
 /// `Listener` through the same steps: activate, rebalance with `-w 1 -e inbox=2`, 200 messages, and kill with `-w 0`.
 /// Only `worker shutdown` comes from its source instead, because its worker was killed before it got that far. Its
