@@ -11,7 +11,7 @@ use squall_types::cluster::checkpoint_files::{
     FORMAT_WITH_LARGE_FILES, NEWEST_FORMAT, SAVEPOINT_ATTACHMENT as SAVEPOINT,
 };
 use squall_types::setting::Setting;
-use squall_types::topology::settings::WATERMARK_TIMEOUT;
+use squall_types::topology::settings::{KEEP_ACKS, NO_CHECKPOINTS, WATERMARK_TIMEOUT};
 use squall_types::topology::{
     Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
     Topology,
@@ -74,10 +74,28 @@ impl TopologyBuilder {
     /// setting has no effect.
     ///
     /// A panic, an error or a failed tuple rolls the whole topology back to the last checkpoint. Bolts are
-    /// recreated, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
+    /// recreated, so their own fields are lost. A topology with a cycle fails to start, and one with a [`Spout`]
+    /// [keeps its acks](Self::keep_acks).
     pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
         self.topology.checkpoints = Some(checkpoints);
         self.set(&NEWEST_FORMAT, FORMAT_WITH_LARGE_FILES)
+    }
+
+    /// Keeps acks although the topology takes checkpoints, which makes delivery at least once.
+    ///
+    /// A failed tuple then fails only its root, and a checkpoint waits for no token. A spout gets `ack` once a
+    /// checkpoint has the effects of the row. This is the default for a topology with keyed state that does not call
+    /// [`checkpoints`](Self::checkpoints).
+    pub fn keep_acks(&mut self) -> &mut Self {
+        self.set(&KEEP_ACKS, true)
+    }
+
+    /// Turns checkpoints off, which a topology with keyed state otherwise has on a cluster and with `--state`.
+    ///
+    /// A process that dies then loses its keyed state, including the effects of rows that were acked.
+    pub fn without_checkpoints(&mut self) -> &mut Self {
+        self.topology.checkpoints = None;
+        self.set(&NO_CHECKPOINTS, true)
     }
 
     /// Sets how long a root may stay pending before it times out. Defaults to 30 s.
@@ -248,8 +266,13 @@ impl TopologyBuilder {
     ///
     /// # Errors
     /// Returns every validation problem found.
-    pub fn build(self) -> Result<Program, Invalid> {
-        let setup = Setup { external: crate::s3::external(&self.topology), savepoint: attachment(SAVEPOINT) };
+    pub fn build(mut self) -> Result<Program, Invalid> {
+        if self.topology.checkpoints.is_some() && self.codes.iter().any(Code::is_plain_spout) {
+            self.keep_acks();
+        }
+
+        let external = crate::s3::external(&self.topology);
+        let setup = Setup { external, savepoint: attachment(SAVEPOINT), ..Setup::default() };
         let mut program = Program::new(self.topology.validate()?, self.codes, self.groupings);
         *program.checkpoint_setup() = setup;
         Ok(program)
@@ -500,7 +523,8 @@ impl TopologyBuilderExt for TopologyBuilder {
             let (own, other) = (own.len(), topology.components.len());
             return Err(Misfit(format!("the program has {own} components, but the topology has {other}")));
         }
-        if self.topology.checkpoints.is_some() && topology.checkpoints.is_none() {
+        let is_turned_off = NO_CHECKPOINTS.is_set(&topology.config);
+        if self.topology.checkpoints.is_some() && topology.checkpoints.is_none() && !is_turned_off {
             let cause =
                 "the program takes checkpoints, but the topology has none; upgrade the masters and submit again";
             return Err(Misfit(cause.to_owned()));

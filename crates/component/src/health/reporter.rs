@@ -88,6 +88,8 @@ struct State {
     /// Set when the slot stops. From then on, dropping a reporter does not clear its problem, so that the final metrics
     /// include it.
     is_closing: bool,
+    /// The reporters that were dropped since then.
+    dropped: Vec<ReporterId>,
 }
 
 impl State {
@@ -106,12 +108,12 @@ impl State {
 pub(crate) struct HealthRegistry {
     state: Mutex<State>,
     /// Set to `true` at the first fatal error. All components of a slot share it.
-    failed: watch::Sender<bool>,
+    failed: Mutex<watch::Sender<bool>>,
 }
 
 impl HealthRegistry {
     pub fn new(failed: watch::Sender<bool>) -> Self {
-        Self { state: Mutex::default(), failed }
+        Self { state: Mutex::default(), failed: Mutex::new(failed) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -138,6 +140,20 @@ impl HealthRegistry {
     /// Keeps the current problems after their reporters are dropped.
     pub fn close(&self) {
         self.lock().is_closing = true;
+    }
+
+    /// Undoes [`close`](Self::close) for the slot of the next generation, in which only `tasks` continue.
+    pub fn reopen(&self, failed: watch::Sender<bool>, tasks: &BTreeSet<TaskId>) {
+        let mut state = self.lock();
+        let dropped = std::mem::take(&mut state.dropped);
+        state.reports.retain(|id, _| tasks.contains(&id.1) && !dropped.contains(id));
+        state.issues.retain(|id, _| tasks.contains(&id.1));
+        state.is_closing = false;
+
+        if state.reports.values().flatten().any(|report| report.fatal) {
+            failed.send_replace(true);
+        }
+        *self.failed.lock() = failed;
     }
 
     /// Returns the issues that were raised recently.
@@ -206,6 +222,7 @@ impl Drop for Handle {
         let mut state = self.registry.lock();
         state.opening.remove(&self.id);
         if state.is_closing {
+            state.dropped.push(self.id);
             return;
         }
         if let Some(fatal) = state.reports.remove(&self.id).flatten().filter(|report| report.fatal) {
@@ -351,7 +368,7 @@ impl HealthReporter {
         if fatal {
             tracing::error!(%component, task = id.1.get(), "component failed: {cause}");
             self.log_publicly(Level::ERROR, &format!("failed: {public_cause}"));
-            registry.failed.send_replace(true);
+            registry.failed.lock().send_replace(true);
         } else {
             tracing::warn!(%component, task = id.1.get(), "component has a problem: {cause}");
             self.log_publicly(Level::WARN, &format!("has a problem: {public_cause}"));
@@ -390,7 +407,7 @@ mod tests {
         assert_eq!(cause(&registry), None);
         second.problem("slow");
         drop(second);
-        assert_eq!((cause(&registry), *registry.failed.borrow()), (None, false));
+        assert_eq!((cause(&registry), *registry.failed.lock().borrow()), (None, false));
     }
 
     #[test]
@@ -399,7 +416,7 @@ mod tests {
         let other = registry.reporter("c".into(), 0, TaskId::new(0));
         other.problem("slow");
         registry.reporter("c".into(), 0, TASK).fatal("wrong password");
-        assert_eq!((cause(&registry).as_deref(), *registry.failed.borrow()), (Some("wrong password"), true));
+        assert_eq!((cause(&registry).as_deref(), *registry.failed.lock().borrow()), (Some("wrong password"), true));
         registry.reporter("c".into(), 0, TASK).clear();
         assert_eq!(cause(&registry).as_deref(), Some("slow"));
         assert_eq!(registry.first_fatal().as_deref(), Some("wrong password"));
@@ -430,7 +447,7 @@ mod tests {
         reporter(2).raise(Severity::Red, lost, "most lost", "");
         reporter(2).clear();
         assert_eq!(causes(registry.recent_issues()), ["most lost", "2 late"]);
-        assert_eq!((cause(&registry), *registry.failed.borrow()), (None, false));
+        assert_eq!((cause(&registry), *registry.failed.lock().borrow()), (None, false));
         reporter(2).resolve(lost);
         tokio::time::advance(SHOWN_FOR).await;
         assert_eq!(registry.recent_issues(), []);

@@ -1,6 +1,6 @@
 //! User-defined counters, gauges, histograms and text metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -197,6 +197,24 @@ impl UserMetrics {
     /// Returns the named text metric, creating it if needed.
     pub fn text(&self, name: &str) -> Text {
         self.with(|r| r.texts.entry(name.to_owned()).or_default().clone())
+    }
+
+    /// Returns the metrics of the next generation, in which `tasks` continue with the handles that they have. Counts
+    /// restart at zero, because their readers add up the generations.
+    pub(crate) fn carry_over(&self, failed: tokio::sync::watch::Sender<bool>, tasks: &BTreeSet<TaskId>) -> Self {
+        self.health.reopen(failed, tasks);
+        self.with(|registry| {
+            for counter in registry.counters.values() {
+                counter.0.store(0, Relaxed);
+            }
+            for histogram in registry.histograms.values() {
+                *histogram.0.lock() = Latency::default();
+            }
+            for gauge in registry.gauges.values_mut() {
+                gauge.tasks.retain(|(_, task), _| tasks.contains(task));
+            }
+        });
+        Self { live: Arc::default(), ..self.clone() }
     }
 
     /// Returns the current values.

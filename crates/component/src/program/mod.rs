@@ -12,12 +12,15 @@ use tokio::sync::watch;
 use crate::api::{AsyncBolt, AsyncFactory, Bolt, BoltFactory, DynAsyncBolt, Spout, SpoutWaker};
 use crate::checkpoint::storage::{Setup, Storage};
 use crate::checkpoint::{Participant, UNSUPPORTED};
+use crate::clock::Clock;
 use crate::health::Health;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::{BATCH, CustomGrouping};
 use crate::sink::{Sink, SinkFactory};
 use crate::source::{Erased, Source, SourceFactory, SourceRegistry, SourceSettings, SourceSpout};
-use crate::spout_task::{MakeSpout, Owner, RootIdSpace, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout};
+use crate::spout_task::{
+    Keeper, KeptSpouts, MakeSpout, Owner, RootIdSpace, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout,
+};
 use crate::store::{MemoryStore, Store};
 use crate::tap::Tap;
 use crate::task::TaskInfo;
@@ -55,6 +58,22 @@ pub struct CellParts {
     pub id_space: RootIdSpace,
     /// A blocking spout's thread holds this until it ends.
     pub running: watch::Receiver<()>,
+    /// The slot's clock.
+    pub clock: Clock,
+    /// The place for the instance between generations. Set for a plain spout under checkpoints.
+    pub kept: Option<KeptSpouts>,
+}
+
+impl CellParts {
+    fn owner(&self) -> Owner {
+        Owner {
+            metrics: self.metrics.clone(),
+            index: self.index,
+            running: self.running.clone(),
+            health: self.health.clone(),
+            clock: self.clock,
+        }
+    }
 }
 
 /// Creates a spout task. The flag is `true` if the spout needs its own thread.
@@ -96,18 +115,12 @@ impl Code {
             Arc::new(move |parts, own_thread| {
                 if own_thread {
                     let user = make.clone();
-                    let CellParts { metrics, index, running, .. } = &parts;
-                    let owner = Owner {
-                        metrics: metrics.clone(),
-                        index: *index,
-                        running: running.clone(),
-                        health: parts.health.clone(),
-                    };
+                    let owner = parts.owner();
                     let make: MakeSpout<ThreadedSpout<S>> =
                         Arc::new(move || ThreadedSpout::new(user.clone(), owner.clone()));
-                    Box::new(SpoutTask::new(with(parts, make)))
+                    Box::new(SpoutTask::new(with(parts, make, ThreadedSpout::set_owner)))
                 } else {
-                    Box::new(SpoutTask::new(with(parts, make.clone())))
+                    Box::new(SpoutTask::new(with(parts, make.clone(), |_, _| {})))
                 }
             }),
             false,
@@ -136,7 +149,7 @@ impl Code {
                 let (make, settings, shared) =
                     (make.clone(), settings.clone(), parts.sources.get(parts.info.stored_name()));
                 let make = Arc::new(move || SourceSpout::new(make.clone(), settings.clone(), shared.clone()));
-                Box::new(SpoutTask::new(with(parts, make)))
+                Box::new(SpoutTask::new(with(parts, make, |_, _| {})))
             }),
             true,
         ))
@@ -145,6 +158,11 @@ impl Code {
     /// Creates the code of a sink. Its component must be asynchronous or blocking, so that it is never chained.
     pub fn sink<S: Sink>(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
         Self(CodeKind::Sink(Arc::new(move || Box::new(make()))))
+    }
+
+    /// Returns `true` if this is the code of a spout that cannot resume from a checkpoint.
+    pub(crate) fn is_plain_spout(&self) -> bool {
+        matches!(self.0, CodeKind::Spout(_, false))
     }
 
     /// Returns `true` if this is the code of a sink.
@@ -168,10 +186,11 @@ impl Code {
     }
 }
 
-fn with<S: Spout>(parts: CellParts, make: MakeSpout<S>) -> SpoutParts<S> {
+fn with<S: Spout>(parts: CellParts, make: MakeSpout<S>, set_owner: fn(&mut S, Owner)) -> SpoutParts<S> {
+    let keeper = parts.kept.clone().map(|kept| Keeper::new(kept, parts.owner(), set_owner, parts.lane.clone()));
     let CellParts { info, index, tracking, lane, metrics, user_metrics, tap, pace_ns, id_space, .. } = parts;
-    let waker = SpoutWaker::new(lane);
-    SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space }
+    let waker = keeper.as_ref().map_or_else(|| SpoutWaker::new(lane), Keeper::waker);
+    SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space, keeper }
 }
 
 /// A checked topology with the code of each component.
@@ -183,6 +202,7 @@ pub struct Program {
     store: Option<Arc<dyn Store>>,
     checkpoint_setup: Setup,
     participant: Option<Participant>,
+    kept_spouts: KeptSpouts,
     /// The [scope](crate::Fencing::scope) of the fencing tokens, on a cluster.
     fencing_scope: Option<u64>,
 }
@@ -210,6 +230,7 @@ impl Program {
             store: None,
             checkpoint_setup: Setup::default(),
             participant: None,
+            kept_spouts: KeptSpouts::default(),
             fencing_scope: None,
         }
     }
@@ -223,13 +244,16 @@ impl Program {
     /// Checks that the topology can take the checkpoints that it asks for.
     ///
     /// # Errors
-    /// Fails if it has checkpoints, and also a cycle, a spout that is not a source, or an interval under 10 ms.
+    /// Fails if it has checkpoints, and also a cycle or an interval under 10 ms, or a plain spout without acks.
     pub fn check_checkpoints(&self) -> Result<(), StartError> {
         if self.topology.topology().checkpoints.is_none() {
             return Ok(());
         }
-        if let Some(spout) = self.codes.iter().position(|code| matches!(code.0, CodeKind::Spout(_, false))) {
-            let problem = "a Spout cannot return to a checkpoint; implement Source instead, or turn checkpoints off";
+        if let Some(spout) = self.codes.iter().position(Code::is_plain_spout)
+            && !self.topology.topology().keeps_acks()
+        {
+            let problem =
+                "a Spout cannot return to a checkpoint, so it needs acks; build the program with TopologyBuilder";
             return Err(self.unsupported(spout, problem));
         }
         let component = (0..self.codes.len()).find(|index| self.topology.in_cycle(*index)).unwrap_or(0);
@@ -259,7 +283,8 @@ pub trait ProgramExt {
     /// Returns the place for the topology's checkpoints. Without a store, each call returns a new one in memory.
     fn checkpoint_storage(&self) -> Storage;
 
-    /// Gives the program an in-memory store unless it has a store, so that all its generations share one.
+    /// Prepares the program for a local run of several generations: gives it an in-memory store unless it has a store,
+    /// and spouts that no other run shares.
     #[must_use]
     fn with_default_store(self) -> Self;
 
@@ -288,6 +313,9 @@ pub trait ProgramExt {
     /// Returns the slot's part in checkpoints, if it has one.
     fn participant(&self) -> Option<&Participant>;
 
+    /// Returns the plain spouts that the program's generations share.
+    fn kept_spouts(&self) -> &KeptSpouts;
+
     /// Returns the [scope](crate::Fencing::scope) of the fencing tokens, on a cluster.
     fn fencing_scope(&self) -> Option<u64>;
 
@@ -308,6 +336,7 @@ impl ProgramExt for Program {
 
     fn with_default_store(mut self) -> Self {
         self.store.get_or_insert_with(|| Arc::new(MemoryStore::default()));
+        self.kept_spouts = KeptSpouts::default();
         self
     }
 
@@ -341,6 +370,10 @@ impl ProgramExt for Program {
 
     fn participant(&self) -> Option<&Participant> {
         self.participant.as_ref()
+    }
+
+    fn kept_spouts(&self) -> &KeptSpouts {
+        &self.kept_spouts
     }
 
     fn fencing_scope(&self) -> Option<u64> {

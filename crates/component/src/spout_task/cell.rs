@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use squall_engine::checkpoint::Urgency;
 use squall_types::{EdgeId, Mark, RootId, TaskId};
 
 use crate::api::{Boxed, Failure};
@@ -121,7 +122,18 @@ pub trait SpoutCell: Send {
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome;
     /// Tells the spout that the checkpoint of the latest [`save`](Self::save) is durable.
     fn commit(&mut self, now_ns: u64);
-    /// Returns the task's first error. Under checkpoints, it ends the generation.
+    /// Returns how soon a plain spout needs the next checkpoint.
+    fn urgency(&self) -> Urgency;
+    /// Returns `true` if a draining task has no unfinished tree and nothing to replay.
+    fn is_drained(&self) -> bool;
+    /// Tells the task that its generation runs. A plain spout continues with its instance from the previous one.
+    fn begin_generation(&mut self);
+    /// Fails the roots of a plain spout that no checkpoint has committed. Returns `true` if its instance must be
+    /// [kept](Self::keep) instead of closed.
+    fn end_generation(&mut self, now_ns: u64) -> bool;
+    /// Leaves a plain spout's instance for the next generation.
+    fn keep(self: Box<Self>);
+    /// Returns the task's first error, unless it is a plain spout. Under checkpoints, it ends the generation.
     fn first_error(&self) -> Option<&str>;
     /// Closes the spout.
     fn close(&mut self);

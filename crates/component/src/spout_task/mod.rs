@@ -5,6 +5,7 @@
 
 mod cell;
 mod harness;
+mod kept;
 mod room;
 mod run;
 mod task;
@@ -12,6 +13,7 @@ mod threaded;
 
 pub use cell::{Due, SpoutCell, SpoutEnv};
 pub use harness::{Called, SpoutDriver, tapped_outputs};
+pub use kept::KeptSpouts;
 pub use task::RootIdSpace;
-pub(crate) use task::{MakeSpout, SpoutParts, SpoutTask};
+pub(crate) use task::{Keeper, MakeSpout, SpoutParts, SpoutTask};
 pub(crate) use threaded::{Owner, ThreadedSpout};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use squall_engine::admission::Admission;
+use squall_engine::checkpoint::FinishedRoots;
 use squall_engine::ledger::{FailureKind, Outcome, Settled};
 use squall_types::TaskId;
 
@@ -53,10 +54,12 @@ impl SpoutRun {
 }
 
 /// Counts the roots that the ledger settles, and tells the spout.
-pub struct Settle<'a, S> {
+pub struct Settle<'a, S: Spout> {
     pub run: &'a mut SpoutRun,
     pub admission: &'a mut Admission,
     pub spout: &'a mut S,
+    /// Takes the acked roots instead of the spout, if they must wait for a checkpoint.
+    pub finished: Option<&'a mut FinishedRoots<S::Id>>,
     pub now_ns: u64,
     pub task: TaskId,
     pub tap: Option<&'a dyn Tap>,
@@ -68,6 +71,13 @@ impl<S: Spout> Settle<'_, S> {
     #[inline]
     pub fn on(&mut self, settled: Settled<Option<S::Id>>) {
         let Some(id) = settled.id else { return };
+        if let Some(finished) = &mut self.finished
+            && settled.outcome == Outcome::Acked
+        {
+            // The bolts are done with the row, so the wait is no reason to admit fewer.
+            self.admission.completed(settled.emitted_ns);
+            return finished.push(id, settled.emitted_ns);
+        }
         if let Some(tap) = self.tap {
             tap.settled(self.task, settled.outcome, settled.emitted_ns);
         }

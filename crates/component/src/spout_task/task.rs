@@ -1,13 +1,19 @@
 //! One spout task: the user's spout, its ledger and its admission limit.
 
+mod keeper;
+
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use squall_engine::admission::Admission;
 use squall_engine::backoff::RestartPolicy;
-use squall_engine::ledger::{Ledger, LedgerConfig};
-use squall_types::{EdgeId, Incarnation, Mark, RootId, Sequence, TaskId};
+use squall_engine::checkpoint::Urgency;
+use squall_engine::ledger::{FailureKind, Ledger, LedgerConfig, Outcome};
+use squall_types::{EdgeId, Incarnation, Mark, RootId, Sequence, TaskId, Value};
+use tokio::runtime::Handle;
+
+pub use keeper::Keeper;
 
 use super::cell::{Due, SpoutCell, SpoutEnv};
 use super::room::Room;
@@ -69,12 +75,13 @@ pub struct SpoutTask<S: Spout> {
     leaves: bool,
     /// Whether the topology is draining.
     drains: bool,
-    /// With checkpoints, the number of rows since the last barrier, and the number of rows before it that are not
+    /// If checkpoints replace acks, the number of rows since the last barrier, and the number of rows before it that are not
     /// committed yet.
     uncommitted: (u64, u64),
     /// The sums of the emit times of the two groups of rows in `uncommitted`.
     emitted_ns: (u128, u128),
     first_error: Option<String>,
+    keeper: Option<Keeper<S>>,
 }
 
 /// The arguments for creating a spout task.
@@ -93,12 +100,15 @@ pub struct SpoutParts<S: Spout> {
     pub pace_ns: u64,
     /// Distinguishes the task's roots from those of its earlier incarnations.
     pub id_space: RootIdSpace,
+    /// Set for a plain spout under checkpoints.
+    pub keeper: Option<Keeper<S>>,
 }
 
 impl<S: Spout> SpoutTask<S> {
     /// Creates a task that is not open yet.
     pub fn new(parts: SpoutParts<S>) -> Self {
-        let SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space } = parts;
+        let SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space, keeper } =
+            parts;
         let RootIdSpace { incarnation, first } = id_space;
         let ledger = tracking.map(|(timeout_ns, max_pending)| {
             Ledger::starting_at(LedgerConfig { task: info.task, incarnation, timeout_ns, max_pending }, first)
@@ -133,6 +143,7 @@ impl<S: Spout> SpoutTask<S> {
             uncommitted: (0, 0),
             emitted_ns: (0, 0),
             first_error: None,
+            keeper,
         }
     }
 
@@ -153,6 +164,8 @@ impl<S: Spout> SpoutTask<S> {
 
     /// Calls the user's code, which may panic.
     fn call<T>(&mut self, call: impl FnOnce(&mut S) -> T) -> Option<T> {
+        let background = self.background();
+        let _context = background.as_ref().map(Handle::enter);
         match catch_unwind(AssertUnwindSafe(|| call(&mut self.spout))) {
             Ok(value) => Some(value),
             Err(panic) => {
@@ -197,7 +210,7 @@ impl<S: Spout> SpoutTask<S> {
     #[cold]
     fn reset(&mut self, first: Option<Sequence>, env: &mut SpoutEnv<'_>) {
         env.outputs.withdraw_roots();
-        let mut lost = 0;
+        let mut lost = self.forget_finished();
         if let Some(ledger) = &mut self.ledger {
             first.into_iter().for_each(|first| _ = ledger.withdraw_from(first));
             // The ids belong to the old instance, so there is no spout to notify.
@@ -249,6 +262,8 @@ impl<S: Spout> SpoutTask<S> {
     /// Runs `work` to settle roots. A panic in `ack` or `fail` is recorded without restarting the spout, and `work` is
     /// called again to continue after the root that caused it.
     fn with_ledger(&mut self, now_ns: u64, mut work: impl FnMut(&mut Ledger<Option<S::Id>>, &mut Settle<'_, S>)) {
+        let background = self.background();
+        let _context = background.as_ref().map(Handle::enter);
         loop {
             let Some(ledger) = &mut self.ledger else { return };
             let (tap, task) = (self.tap.as_deref(), self.info.task);
@@ -256,6 +271,7 @@ impl<S: Spout> SpoutTask<S> {
                 run: &mut self.run,
                 admission: &mut self.admission,
                 spout: &mut self.spout,
+                finished: self.keeper.as_mut().map(|keeper| &mut keeper.finished),
                 now_ns,
                 task,
                 tap,
@@ -275,7 +291,7 @@ impl<S: Spout> SpoutTask<S> {
             Ok(next) => {
                 let emitted = u64::from(env.outputs.emitted());
                 self.run.emitted += emitted;
-                if self.info.checkpoints {
+                if self.info.checkpoints && self.ledger.is_none() && self.keeper.is_none() {
                     self.uncommitted.0 += emitted;
                     self.emitted_ns.0 += u128::from(emitted) * u128::from(env.now_ns);
                 }
@@ -312,6 +328,15 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn open(&mut self, clock: &Clock) -> Result<(), Failure> {
+        if let Some(keeper) = &mut self.keeper {
+            if keeper.prepare(self.info.task, self.pace_ns > 0)? {
+                return Ok(());
+            }
+            keeper.clock = *clock;
+        }
+
+        let background = self.background();
+        let _context = background.as_ref().map(Handle::enter);
         let mut context = SpoutContext { info: &self.info, clock, metrics: &self.user_metrics, waker: &self.waker };
         let spout = &mut self.spout;
         let opened = catch_unwind(AssertUnwindSafe(|| spout.open(&mut context)))
@@ -395,7 +420,9 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn has_room(&self) -> bool {
-        self.admission.capacity(self.pending()) > 0
+        // A drain only replays rows, and the checkpoint that would free memory waits for it.
+        let is_full = !self.drains && self.keeper.as_ref().is_some_and(|keeper| keeper.finished.is_full());
+        !is_full && self.admission.capacity(self.pending()) > 0
     }
 
     fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Mark> {
@@ -404,6 +431,8 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             self.reopen(env);
             return None;
         }
+        let background = self.background();
+        let _context = background.as_ref().map(Handle::enter);
         let mut mark = None;
         let first = self.ledger.as_ref().map(Ledger::next_sequence);
         let (room, pending) = (self.capacity(), self.pending());
@@ -418,12 +447,15 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             source: self.index,
             task: self.info.task,
         });
-        let mut out = SpoutCollector { sink, clock: env.clock, room, mark: &mut mark };
+        let clock = self.keeper.as_ref().map_or(*env.clock, |keeper| keeper.clock);
+        let mut out = SpoutCollector { sink, clock: &clock, room, mark: &mut mark };
         let spout = &mut self.spout;
         self.run.calls += 1;
         match catch_unwind(AssertUnwindSafe(|| spout.next(&mut out))) {
             Ok(outcome) => {
-                self.room.learn(env.outputs.appended - before, env.outputs.held_bytes() - bytes);
+                let heap_bytes = env.outputs.held_bytes() - bytes;
+                self.room.learn(env.outputs.appended - before, heap_bytes);
+                let has_more = matches!(outcome, Ok(Next::More));
                 let failed = outcome.is_err() || env.outputs.error.is_some();
                 if failed {
                     env.heads.anchors.truncate(heads);
@@ -436,7 +468,12 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
                 if env.outputs.appended > before {
                     self.untracked = (env.outputs.appended - before).saturating_sub(opened);
                 }
-                mark.filter(|_| !failed)
+                let Some(keeper) = self.keeper.as_mut().filter(|_| !failed) else { return mark.filter(|_| !failed) };
+                if opened > 0 {
+                    let width = self.info.streams.iter().map(|stream| stream.fields.len()).max().unwrap_or(0);
+                    keeper.finished.charge(opened, heap_bytes + opened * width * size_of::<Value>());
+                }
+                keeper.mark_after_call(mark, has_more)
             }
             Err(panic) => {
                 env.heads.anchors.truncate(heads);
@@ -503,7 +540,8 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn record_counts(&mut self) {
-        let pending = self.pending() as u64 + self.uncommitted.0 + self.uncommitted.1;
+        let finished = self.keeper.as_ref().map_or(0, |keeper| keeper.finished.waiting());
+        let pending = (self.pending() + finished) as u64 + self.uncommitted.0 + self.uncommitted.1;
         let mut metrics = self.metrics.tasks();
         let task = &mut metrics[usize::from(self.index)];
         task.executed += std::mem::take(&mut self.run.calls);
@@ -550,14 +588,19 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn open_transaction(&mut self) -> Option<u64> {
-        self.spout.rewindable()?.open_transaction()
+        // With acks, a source saves the position of its acked rows, so a barrier waits for nothing that it has read.
+        self.spout.rewindable().filter(|_| self.ledger.is_none())?.open_transaction()
     }
 
     fn hold(&mut self) -> bool {
-        self.spout.rewindable().is_none_or(Rewindable::hold)
+        self.ledger.is_some() || self.spout.rewindable().is_none_or(Rewindable::hold)
     }
 
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.finished.barrier();
+            return SaveOutcome::Complete;
+        }
         self.uncommitted.1 += std::mem::take(&mut self.uncommitted.0);
         self.emitted_ns.1 += std::mem::take(&mut self.emitted_ns.0);
         self.spout.rewindable().map_or(SaveOutcome::Halted, |spout| spout.save(entry))
@@ -565,6 +608,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
 
     fn commit(&mut self, now_ns: u64) {
         self.call(|spout| spout.rewindable().into_iter().for_each(Rewindable::commit));
+        self.release_finished(Outcome::Acked, now_ns);
         // Record one latency for all rows of the checkpoint: their mean time from emission to the commit.
         let rows = std::mem::take(&mut self.uncommitted.1);
         if let Some(mean_ns) = std::mem::take(&mut self.emitted_ns.1).checked_div(rows.into()) {
@@ -573,8 +617,38 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         self.record_counts();
     }
 
+    fn urgency(&self) -> Urgency {
+        self.keeper.as_ref().map_or_default(|keeper| keeper.finished.urgency())
+    }
+
+    fn is_drained(&self) -> bool {
+        // A spout such as `Replay` is done only after its acks, so it is enough that it waits for them.
+        let is_woken = self.waker.called.load(std::sync::atomic::Ordering::Acquire);
+        let is_waiting = self.due == Due::Never || self.due == Due::OnCall && !is_woken;
+        is_waiting && self.ledger.as_ref().is_none_or(|ledger| ledger.pending() == 0)
+    }
+
+    fn begin_generation(&mut self) {
+        self.adopt_instance();
+    }
+
+    fn end_generation(&mut self, now_ns: u64) -> bool {
+        if self.keeper.is_none() {
+            return false;
+        }
+        self.release_finished(Outcome::Failed(FailureKind::Lost), now_ns);
+        self.abandon(now_ns);
+        self.instance_stays()
+    }
+
+    fn keep(mut self: Box<Self>) {
+        self.deactivate();
+        self.record();
+        self.keep_instance();
+    }
+
     fn first_error(&self) -> Option<&str> {
-        self.first_error.as_deref()
+        self.first_error.as_deref().filter(|_| self.keeper.is_none())
     }
 
     fn close(&mut self) {

@@ -33,6 +33,8 @@ enum Command<Id> {
     Activate,
     Deactivate,
     Drain,
+    /// The spout has a new lane. It is called again even if it was done, because its uncommitted rows have failed.
+    Resume,
     Ack(Id),
     Fail(Id, FailureKind, Option<Arc<str>>),
     Close,
@@ -46,6 +48,8 @@ struct CallOutput<Id> {
     outcome: Result<Next>,
     /// The call's panic, if there was one. The thread has then exited, and the lane starts another.
     panic: Option<Panic>,
+    /// The number of [`Command::Resume`] that preceded the call.
+    resumes: u64,
 }
 
 struct Shared<Id> {
@@ -92,6 +96,8 @@ pub struct Owner {
     pub metrics: Arc<NodeMetrics>,
     pub index: u16,
     pub health: Health,
+    /// The slot's clock.
+    pub clock: Clock,
     /// A guard that the thread drops when it exits. The slot waits for all such guards.
     #[expect(dead_code, reason = "only its drop matters")]
     pub running: watch::Receiver<()>,
@@ -100,13 +106,16 @@ pub struct Owner {
 /// The lane's proxy for a blocking spout.
 pub struct ThreadedSpout<S: Spout> {
     make: MakeSpout<S>,
-    owner: Owner,
+    /// Shared with the thread, and replaced in each generation.
+    owner: Arc<Mutex<Owner>>,
     link: Arc<Link<S::Id>>,
     /// The output of a call whose rows did not all fit in one batch, and the index of its next row.
     rest: Option<(CallOutput<S::Id>, usize)>,
     ids: Vec<Option<S::Id>>,
     /// Whether the spout is restricted to replays.
     drains: bool,
+    /// The number of [`Command::Resume`] that were sent.
+    resumes: u64,
 }
 
 /// The time for which a drain waits for a spout that is blocked in `next` and may have rows to replay.
@@ -119,7 +128,14 @@ impl<S: Spout> ThreadedSpout<S> {
     pub fn new(make: MakeSpout<S>, owner: Owner) -> Self {
         let shared = Shared { commands: VecDeque::new(), made: VecDeque::new(), given_up: None, capacity: usize::MAX };
         let link = Arc::new(Link { shared: Mutex::new(shared), changed: Condvar::new() });
-        Self { make, owner, link, rest: None, ids: Vec::new(), drains: false }
+        Self { make, owner: Arc::new(Mutex::new(owner)), link, rest: None, ids: Vec::new(), drains: false, resumes: 0 }
+    }
+
+    /// Ties the thread to another generation's slot.
+    pub fn set_owner(&mut self, owner: Owner) {
+        *self.owner.lock() = owner;
+        self.resumes += 1;
+        self.link.send_command(Command::Resume);
     }
 
     fn take_output(&mut self) -> Option<(CallOutput<S::Id>, usize)> {
@@ -153,6 +169,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
             backoff: RestartPolicy::default(),
             room: Room::default(),
             drained: None,
+            resumes: 0,
         };
         let name = format!("{}-{}", context.info.component, context.info.task);
         std::thread::Builder::new().name(name).spawn(move || {
@@ -166,9 +183,10 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
     fn next(&mut self, out: &mut SpoutCollector<'_, S::Id>) -> Result<Next> {
         self.link.lock().capacity = out.room;
         let Some((mut made, mut row)) = self.take_output() else {
-            return Ok(match self.owner.metrics.thread_since() {
+            let owner = self.owner.lock();
+            return Ok(match owner.metrics.thread_since() {
                 _ if !self.drains => Next::Wait,
-                Some(since_ns) if out.clock.now_ns().saturating_sub(since_ns) >= BLOCKED_NS => Next::Done,
+                Some(since_ns) if owner.clock.now_ns().saturating_sub(since_ns) >= BLOCKED_NS => Next::Done,
                 Some(_) | None => Next::WaitFor(POLL_INTERVAL),
             });
         };
@@ -211,7 +229,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
             out.push_mark(mark);
         }
         match made.outcome {
-            Ok(Next::Done) => Ok(Next::Done),
+            Ok(Next::Done) if made.resumes == self.resumes => Ok(Next::Done),
             Ok(_) => Ok(Next::More),
             Err(failure) => Err(failure),
         }
@@ -268,12 +286,14 @@ struct Thread<S: Spout> {
     lane: SpoutWaker,
     /// Wakes this thread.
     waker: SpoutWaker,
-    owner: Owner,
+    owner: Arc<Mutex<Owner>>,
     backoff: RestartPolicy,
     room: Room,
     /// Set while the spout is restricted to replays. Holds the spout's previous wait condition, which is restored if it
     /// is reactivated.
     drained: Option<Pause>,
+    /// The number of [`Command::Resume`] that the thread has handled.
+    resumes: u64,
 }
 
 /// The thread's next action.
@@ -308,12 +328,13 @@ impl<S: Spout> Thread<S> {
         let _ = opened.send(open_result);
         let Some(mut spout) = spout else { return };
         if self.work(&mut spout) {
-            let _call = self.owner.health.enter(&self.info.component, Stage::Cleanup);
+            let owner = self.owner.lock().clone();
+            let _call = owner.health.enter(&self.info.component, Stage::Cleanup);
             self.user(&mut spout, S::close);
             // The lane will not read the count again, so add the remainder to the metrics here.
             let before = self.link.lock().given_up.unwrap_or_default();
             let more = spout.abandoned().map_or(0, |now| now.saturating_sub(before));
-            self.owner.metrics.tasks()[usize::from(self.owner.index)].given_up += more;
+            owner.metrics.tasks()[usize::from(owner.index)].given_up += more;
         }
         // A broken instance may panic once more when it is dropped.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(spout)));
@@ -370,6 +391,11 @@ impl<S: Spout> Thread<S> {
                     // Cancel the pause, so that the spout can replay or finish immediately.
                     Command::Drain => _ = self.drained.get_or_insert(std::mem::replace(&mut pause, Pause::No)),
                     Command::Activate => pause = self.drained.take().unwrap_or(pause),
+                    Command::Resume => {
+                        self.resumes += 1;
+                        self.drained = None;
+                        pause = Pause::No;
+                    }
                     _ => {}
                 }
                 self.follow(spout, active, command);
@@ -424,22 +450,30 @@ impl<S: Spout> Thread<S> {
             }
             Command::Ack(id) => self.user(spout, |spout| spout.ack(id)),
             Command::Fail(id, kind, error) => self.user(spout, |spout| spout.fail_with(id, kind, error)),
-            Command::Close => {}
+            Command::Close | Command::Resume => {}
         }
     }
 
     /// Calls the user's code. As in a lane, a panic is recorded and the spout continues.
     fn user(&self, spout: &mut S, call: impl FnOnce(&mut S)) {
-        self.owner.metrics.set_thread_since(self.clock.now_ns());
+        let metrics = self.begin_call();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| call(spout))) {
             let failure = take_failure(&*panic);
-            let mut metrics = self.owner.metrics.tasks();
-            let errors = &mut metrics[usize::from(self.owner.index)].errors;
+            let owner = self.owner.lock();
+            let mut tasks = owner.metrics.tasks();
+            let errors = &mut tasks[usize::from(owner.index)].errors;
             errors.panics += 1;
             errors.last = Some(failure.chain());
             errors.backtrace = failure.backtrace();
         }
-        self.owner.metrics.set_thread_since(0);
+        metrics.set_thread_since(0);
+    }
+
+    /// Records the start of a call, and returns the metrics in which to record its end.
+    fn begin_call(&self) -> Arc<NodeMetrics> {
+        let owner = self.owner.lock();
+        owner.metrics.set_thread_since(owner.clock.now_ns());
+        owner.metrics.clone()
     }
 
     fn call(&mut self, spout: &mut S) -> CallOutput<S::Id> {
@@ -447,9 +481,9 @@ impl<S: Spout> Thread<S> {
         let room = self.room.rows().min(self.link.lock().capacity.max(Room::default().rows()));
         let mut out =
             SpoutCollector { sink: Sink::Thread(&mut ids, &mut emits), clock: &self.clock, room, mark: &mut mark };
-        self.owner.metrics.set_thread_since(self.clock.now_ns());
+        let metrics = self.begin_call();
         let caught = catch_unwind(AssertUnwindSafe(|| spout.next(&mut out)));
-        self.owner.metrics.set_thread_since(0);
+        metrics.set_thread_since(0);
         self.room.learn(emits.len(), emits.heap_bytes());
         let panic = caught.as_ref().err().map(|panic| crate::panics::take(&**panic));
         let outcome = caught.unwrap_or(Ok(Next::Wait));
@@ -459,6 +493,6 @@ impl<S: Spout> Thread<S> {
             emits.clear();
             mark = None;
         }
-        CallOutput { ids, emits, mark, outcome, panic }
+        CallOutput { ids, emits, mark, outcome, panic, resumes: self.resumes }
     }
 }

@@ -4,6 +4,7 @@
 
 mod alignment;
 mod coordinator;
+mod finished;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -11,3 +12,4 @@ mod tests;
 
 pub use alignment::Alignment;
 pub use coordinator::{Action, Coordinator, Ended, Event};
+pub use finished::{FinishedRoots, Urgency};

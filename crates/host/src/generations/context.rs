@@ -1,12 +1,15 @@
 //! The data that all generations of a slot process share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use squall_component::checkpoint::storage::{Storage, Watched};
 use squall_component::health::Health;
-use squall_component::program::Program;
+use squall_component::program::{Program, ProgramExt as _};
+use squall_component::spout_task::KeptSpouts;
 use squall_runtime::{Membership, Options};
-use squall_types::cluster::TopologyVersion;
+use squall_types::TaskId;
+use squall_types::cluster::{Peer, Placement, TopologyVersion};
 
 /// The inputs that all generations of a process share.
 pub struct Setup {
@@ -31,4 +34,16 @@ pub(super) struct Context {
     /// The external store of `storage`, if it has one.
     pub external: Option<Arc<Watched>>,
     pub health: Health,
+}
+
+impl Context {
+    /// Returns the plain spouts that stay open between this process's generations.
+    pub(super) fn kept_spouts(&self) -> &KeptSpouts {
+        self.setup.program.kept_spouts()
+    }
+
+    /// Returns the tasks that a placement gives to this slot.
+    pub(super) fn own_tasks(&self, placement: &Placement) -> BTreeSet<TaskId> {
+        placement.slots.get(&self.setup.membership.own).into_iter().flat_map(Peer::tasks).collect()
+    }
 }

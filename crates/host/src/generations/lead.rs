@@ -221,7 +221,13 @@ impl Lead {
             ended = work => ended?,
             () = senders.forward(commands) => {}
         }
-        senders.broadcast(&ToMember::End).await;
+        let next = match &*orders.borrow() {
+            Some(Wanted { part: Some(_), .. }) => None,
+            Some(wanted) => Some(wanted.placement.clone()),
+            // Only this process is stopping.
+            None => Some(layout.clone()),
+        };
+        senders.broadcast(&ToMember::End(next.map(Box::new))).await;
         // Continue after the timeout. A slot that closes late delays only its own part in the next generation.
         let _ = timeout(CLOSING, receivers.closed()).await;
         Ok(Outcome::AtRest)

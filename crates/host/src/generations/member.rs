@@ -1,17 +1,20 @@
 //! A slot's side of a control session: runs one [`Slot`] for each session, and stops it when the session ends.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, OptionFuture};
 use squall_component::checkpoint::{Participant, Report};
 use squall_component::health::Stage;
 use squall_component::program::ProgramExt as _;
 use squall_runtime::transport::Session;
 use squall_runtime::{Membership, Monitor, Slot, SlotExt as _};
+use squall_types::TaskId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +23,7 @@ use super::gate::{Admitted, Gate};
 use super::messages::{Start, ToCoordinator, ToMember, encode, receive};
 use super::totals::Totals;
 use super::{Context, held};
-use crate::{ControllerChange, Ended, HostError};
+use crate::{ControllerChange, Ended, HostError, Part, Wanted};
 
 /// The time that lanes have to stop in a rollback. After that the process exits, and its worker starts another.
 const ROLLBACK_GRACE: Duration = Duration::from_secs(3);
@@ -60,6 +63,8 @@ pub(super) struct Member {
     slot: Option<Box<Slot>>,
     stopping: Option<LocalBoxFuture<'static, bool>>,
     active: bool,
+    /// The tasks that this process may run in a later generation.
+    tasks: BTreeSet<TaskId>,
     /// Cancelled when the process is asked to stop.
     leaving: CancellationToken,
     leave_by: Option<Instant>,
@@ -79,6 +84,7 @@ impl Member {
             slot: None,
             stopping: None,
             active: false,
+            tasks: BTreeSet::new(),
             leaving: CancellationToken::new(),
             leave_by: None,
             totals: Totals::new(),
@@ -96,7 +102,17 @@ impl Member {
         if self.session.is_some() { *self.progress.borrow() } else { Progress::Starting }
     }
 
-    pub(super) fn set_active(&mut self, active: bool) {
+    /// Applies the slot's desired state. It must not be called once the process is stopping.
+    pub(super) fn want(&mut self, wanted: &Wanted) {
+        self.set_active(wanted.active);
+        self.tasks = match wanted.part {
+            Some(Part::Keep(_) | Part::Take(..)) => BTreeSet::new(),
+            Some(Part::Close(_) | Part::Rest(_)) | None => self.context.own_tasks(&wanted.placement),
+        };
+        self.advance();
+    }
+
+    fn set_active(&mut self, active: bool) {
         self.active = active;
         match self.slot() {
             Some(slot) if active => slot.activate(),
@@ -152,6 +168,8 @@ impl Member {
     pub(super) fn stop(&mut self, drain: Duration) -> Option<Ended> {
         self.gate.close();
         self.leaving.cancel();
+        self.tasks.clear();
+        self.context.kept_spouts().set_staying([]);
         self.leave_by.get_or_insert(Instant::now() + drain.min(LAST_CHECKPOINT));
         if drain.is_zero() || self.progress() == Progress::Starting {
             self.end_session(None);
@@ -162,6 +180,13 @@ impl Member {
     /// Begins the next session or ends the process, once the previous slot is gone.
     fn advance(&mut self) -> Option<Ended> {
         if self.session.is_some() || self.stopping.is_some() {
+            return None;
+        }
+        // The next session may have a newer placement than the worker has sent, so it decides for itself.
+        if (self.next.is_none() || self.leaving.is_cancelled())
+            && let Some(closing) = self.context.kept_spouts().close_except(&self.tasks)
+        {
+            self.stopping = Some(Box::pin(closing.map(|()| true)));
             return None;
         }
         if self.leaving.is_cancelled() {
@@ -248,7 +273,12 @@ impl Run {
                         commands.send(command).await.ok()?;
                     }
                     ToMember::Finished => _ = self.progress.send_replace(Progress::Finished),
-                    ToMember::End => return Some(()),
+                    ToMember::End(next) => {
+                        // A spout that runs elsewhere next must close now, before its successor opens.
+                        let next = next.filter(|_| !self.leaving.is_cancelled());
+                        self.context.kept_spouts().set_staying(next.map_or_default(|it| self.context.own_tasks(&it)));
+                        return Some(());
+                    }
                     ToMember::Start(_) => return None,
                 }
             }
@@ -264,6 +294,10 @@ impl Run {
     /// Restores the slot's tasks and connects it. Returns the report for the coordinator.
     async fn join(&self, start: Start, participant: Participant) -> Report {
         let Context { setup, health, .. } = &*self.context;
+        let tasks = self.context.own_tasks(&start.placement);
+        OptionFuture::from(self.context.kept_spouts().close_except(&tasks)).await;
+        self.context.kept_spouts().set_staying(tasks);
+
         let program = setup.program.clone().with_participant(participant);
         let membership = Membership { placement: start.placement, ..setup.membership.clone() };
         let slot = match Slot::join_with_health(&program, &setup.options, membership, health.clone()).await {

@@ -27,8 +27,9 @@ pub(super) enum ToMember {
     Command(Command),
     /// All sources have finished, and their output is committed.
     Finished,
-    /// The last checkpoint is committed. Close the components, then the session.
-    End,
+    /// The last checkpoint is committed. Close the components, then the session. The field is the placement of the
+    /// next generation, or `None` if this version stops.
+    End(Option<Box<Placement>>),
 }
 
 /// The definition of a generation.

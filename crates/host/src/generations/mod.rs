@@ -90,7 +90,7 @@ impl Generations {
         let own = wanted.placement.slots.get(&self.context.setup.membership.own);
         self.is_up |= wanted.part.is_some() || own.is_none_or(|own| own.executors.is_empty());
         self.gate.learn(&wanted.placement);
-        self.member.set_active(wanted.active);
+        self.member.want(&wanted);
         self.orders.send_if_modified(|orders| orders.replace(wanted.clone()) != Some(wanted));
     }
 

@@ -38,6 +38,11 @@ pub struct LaneCheckpoints {
 }
 
 impl LaneCheckpoints {
+    /// Returns `true` if failures and tokens behave as they do without checkpoints.
+    pub(super) fn keeps_acks(&self) -> bool {
+        self.topology.topology().keeps_acks()
+    }
+
     /// Returns the index of a task's component, and the task's index within it.
     pub(super) fn locate(&self, task: TaskId) -> (usize, u16) {
         let component = self.topology.component_of(task).expect("a lane runs tasks of its topology");
@@ -77,8 +82,11 @@ impl<H: Head> Lane<H> {
     /// Makes the lane take part in checkpoints.
     #[must_use]
     pub fn with_checkpoints(mut self, checkpoints: Option<LaneCheckpoints>) -> Self {
-        if let Some(LaneCheckpoints { participant, .. }) = &checkpoints {
-            self.chain.run.open_tokens = Some(0);
+        if let Some(checkpoints @ LaneCheckpoints { participant, .. }) = &checkpoints {
+            if !checkpoints.keeps_acks() {
+                self.chain.run.open_tokens = Some(0);
+                self.chain.nodes.iter_mut().for_each(|node| node.rolls_back = true);
+            }
             let requester = participant.clone();
             self.chain.run.request_checkpoint = Some(Box::new(move |delay| requester.request_after(delay)));
             let reporter = participant.clone();
@@ -94,6 +102,15 @@ impl<H: Head> Lane<H> {
     #[inline]
     pub(super) fn progress(&self) -> Option<Progress> {
         self.checkpoints.as_ref().map(|checkpoints| checkpoints.participant.progress())
+    }
+
+    /// Returns `true` if ticks and timers must wait. With acks, they continue until a last barrier has passed this lane,
+    /// because they may finish the trees for which it waits.
+    pub(super) fn is_frozen(&self) -> bool {
+        let awaits_barrier = |it: &LaneCheckpoints| {
+            it.keeps_acks() && it.status.saved.load(Ordering::Relaxed) < it.participant.progress().barrier
+        };
+        self.control.is_frozen() && !self.checkpoints.as_ref().is_some_and(awaits_barrier)
     }
 
     /// Restores the watermarks, state and positions of the prepared tasks. Returns early if the slot stops.
@@ -289,7 +306,7 @@ impl<H: Head> Lane<H> {
                 self.yield_if_due().await;
                 continue;
             }
-            if self.chain.run.open_tokens == Some(0) {
+            if self.chain.run.open_tokens.is_none_or(|open| open == 0) {
                 return true;
             }
             if left_ns == 0 {
@@ -335,6 +352,7 @@ impl<H: Head> Lane<H> {
     /// Fails a task whose state cannot be saved, and with it the checkpoint.
     fn fail_save(&self, (node, index): (usize, usize), error: &str) {
         let failure = Failure::from(format!("{STATE_FAILED}: cannot save its state: {error}"));
+        self.chain.nodes[node].end_generation(index, &failure.describe());
         self.chain.nodes[node].record_error(index, &failure, false);
     }
 

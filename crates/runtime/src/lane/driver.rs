@@ -272,7 +272,7 @@ impl<H: Head> Lane<H> {
             return self.yield_if_due().await;
         }
         let ticks = self.ticks.iter().map(|tick| tick.next_ns);
-        let timer_ns = self.chain.timer_deadline_ns().filter(|_| !self.control.is_frozen());
+        let timer_ns = self.chain.timer_deadline_ns().filter(|_| !self.is_frozen());
         let flushes = self.chain.nodes.iter().filter_map(|node| node.spacing?.due_ns());
         let deadline_ns = ticks.chain(timer_ns).chain(flushes).chain(self.transfer.deadline_ns()).min();
         let began_ns = self.chain.now_ns();
@@ -378,8 +378,9 @@ impl<H: Head> Lane<H> {
     async fn interrupt(&mut self) -> u64 {
         let began_ns = self.chain.now_ns();
         self.chain.settle_finished();
+        let is_frozen = self.is_frozen();
         for tick in &mut self.ticks {
-            if self.chain.nodes[tick.node].can_tick_in_batch() && tick.fire(began_ns) && !self.control.is_frozen() {
+            if self.chain.nodes[tick.node].can_tick_in_batch() && tick.fire(began_ns) && !is_frozen {
                 self.chain.tick(tick.node);
             }
         }
@@ -393,7 +394,7 @@ impl<H: Head> Lane<H> {
     async fn tick(&mut self) {
         for index in 0..self.ticks.len() {
             let node = self.ticks[index].node;
-            if !self.is_stopping() && self.ticks[index].fire(self.chain.now_ns()) && !self.control.is_frozen() {
+            if !self.is_stopping() && self.ticks[index].fire(self.chain.now_ns()) && !self.is_frozen() {
                 H::call(self, node, Callback::Tick).await;
             }
         }
@@ -472,7 +473,7 @@ impl<H: Head> Lane<H> {
         let mut fired = false;
         for domain in [TimeDomain::Event, TimeDomain::Processing] {
             if let Some(until) = self.chain.due_timers(domain)
-                && !self.control.is_frozen()
+                && !self.is_frozen()
             {
                 fired = true;
                 self.fire_timers(domain, until).await;

@@ -24,6 +24,7 @@ mod sink;
 mod sink_barrier;
 mod spacing;
 mod spout;
+mod spout_acks;
 mod spout_barrier;
 #[cfg(test)]
 mod tests;

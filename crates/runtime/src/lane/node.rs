@@ -130,6 +130,8 @@ pub struct Node {
     pub(super) emitted_until: Option<squall_types::Timestamp>,
     /// The slot's part in checkpoints, if the topology takes them.
     pub(super) participant: Option<Participant>,
+    /// Whether a failed call ends the generation, because checkpoints replace acks.
+    pub(super) rolls_back: bool,
     /// The bolt's inputs if it has keyed state, and otherwise none.
     pub inputs: Vec<Input>,
     /// The kept rows that each task must take again. Empty unless the bolt rejects rows and the topology keeps them.
@@ -167,6 +169,7 @@ impl Node {
             emits_on_event_timers: false,
             emitted_until: None,
             participant: None,
+            rolls_back: false,
             inputs: Vec::new(),
             offers: Vec::new(),
         }
@@ -317,7 +320,7 @@ impl Node {
         // Under checkpoints, an error causes a rollback. Reject the row instead if the policy allows that.
         let rejects = self.outputs.rejects.get(task).is_some_and(|(it, _)| it.on_error() == OnError::Reject);
         let is_rows_fault = |failure: &&Failure| !failure.source().is::<StoredError>();
-        let dead_letter = failed.failure.as_ref().filter(|_| rejects && self.participant.is_some());
+        let dead_letter = failed.failure.as_ref().filter(|_| rejects && self.rolls_back);
         let dead_letter = dead_letter.filter(is_rows_fault).map(Failure::describe);
         let failure = failed.failure.or(emitted);
         if let Some(reason) = run.rejection.take().filter(|_| failure.is_none()).or(dead_letter)
@@ -332,10 +335,18 @@ impl Node {
         }
     }
 
-    /// Ends the generation after a failed call, if the topology takes checkpoints. The call's state changes cannot be
+    /// Ends the generation after a failed call, if checkpoints replace acks. The call's state changes cannot be
     /// undone, so they must not be saved.
     #[cold]
     pub(super) fn roll_back(&self, task: usize, cause: &str) {
+        if self.rolls_back {
+            self.end_generation(task, cause);
+        }
+    }
+
+    /// Ends the generation, if there is one, because of a task's failure.
+    #[cold]
+    pub(super) fn end_generation(&self, task: usize, cause: &str) {
         self.participant.iter().for_each(|it| it.fail_task(&self.component, self.outputs.task_ids[task], cause));
     }
 
@@ -389,7 +400,10 @@ impl Node {
     /// Counts and logs a task's error, and stores it as the latest one.
     pub fn record_error(&self, task: usize, failure: &Failure, panic: bool) {
         let (what, backtrace) = (failure.describe(), failure.backtrace());
-        self.roll_back(task, &what);
+        // No replay repairs a state store that has failed.
+        if self.rolls_back || failure.source().is::<StoredError>() {
+            self.end_generation(task, &what);
+        }
         let failures = {
             let mut metrics = self.metrics.tasks();
             let errors = &mut metrics[task].errors;

@@ -18,6 +18,7 @@ use squall_types::{Mark, TaskId, Timestamp};
 use super::chain::Chain;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
+use super::spout_acks::AckGate;
 use crate::control::{Control, Phase};
 
 /// The time that a leaving spout's pending roots have to complete. Roots that are still pending then fail as lost.
@@ -50,14 +51,15 @@ pub struct SpoutHead {
     /// The number of slot losses already applied to the ledgers.
     losses: usize,
     /// The deadline for the pending roots of spouts that are leaving or closing.
-    quiesce_by_ns: Option<u64>,
+    pub(super) quiesce_by_ns: Option<u64>,
     recorded_ns: u64,
     /// The latest checkpoint that the tasks have begun to save. `committed` is the latest that they have committed.
     pub(super) barrier: u64,
     pub(super) committed: u64,
-    /// Whether a barrier waits for a source's transaction to end. The source must then keep reading, even if the
-    /// topology is paused or stopping.
+    /// Whether a barrier waits for a source's transaction to end, or for the last trees. The spouts must then be called,
+    /// even if the topology is paused or stopping.
     pub(super) awaits_commit: bool,
+    pub(super) gate: AckGate,
 }
 
 impl SpoutHead {
@@ -82,6 +84,7 @@ impl SpoutHead {
             barrier: 0,
             committed: 0,
             awaits_commit: false,
+            gate: AckGate::default(),
         }
     }
 
@@ -96,7 +99,14 @@ impl SpoutHead {
         if std::mem::replace(&mut self.active, active) != active {
             self.cells.iter_mut().for_each(|cell| if active { cell.activate() } else { cell.deactivate() });
         }
-        if phase == Phase::Draining && !std::mem::replace(&mut self.draining, true) {
+        if phase == Phase::Draining {
+            self.drain();
+        }
+    }
+
+    /// Restricts the spouts to replays. Does nothing after the first call.
+    pub(super) fn drain(&mut self) {
+        if !std::mem::replace(&mut self.draining, true) {
             self.cells.iter_mut().for_each(|cell| cell.drain());
         }
     }
@@ -162,6 +172,7 @@ impl Head for SpoutHead {
     }
 
     async fn work(lane: &mut Lane<Self>) -> bool {
+        lane.begin_generation();
         let was_active = lane.head.active;
         lane.head.follow_phase(&lane.control);
         if !lane.head.active {
@@ -187,11 +198,14 @@ impl Head for SpoutHead {
                 }
             }
         }
+        lane.request_checkpoint_for_acks();
         let head = &mut lane.head;
+        // The end of input begins the last checkpoint, which must cover every tree.
+        let has_checkpoints = lane.checkpoints.is_some();
         if !head.ended
             && !head.draining
             && head.state == SpoutState::Open
-            && head.cells.iter().all(|cell| cell.is_done())
+            && head.cells.iter().all(|cell| cell.is_done() && (!has_checkpoints || cell.is_settled()))
         {
             head.ended = true;
             lane.control.participant.iter().for_each(|participant| participant.report(LaneReport::Finished));
@@ -280,6 +294,7 @@ impl Head for SpoutHead {
 
     async fn close(lane: &mut Lane<Self>) {
         lane.commit_sources();
+        lane.end_generation();
         lane.head.close_cells(|_| true).await;
         if !lane.head.ended {
             lane.control.spout_lane_ended();

@@ -28,7 +28,10 @@ impl Lane<SpoutHead> {
         let Some(progress) = self.progress() else { return false };
         self.commit_sources();
         let is_due = !self.has_failed() && progress.barrier > self.head.barrier;
-        self.head.awaits_commit = is_due && self.await_transactions();
+        self.head.awaits_commit = is_due && (self.await_transactions() || progress.last && self.await_last_trees());
+        if !self.head.awaits_commit {
+            self.head.quiesce_by_ns = None;
+        }
         if !is_due || self.head.awaits_commit {
             return false;
         }

@@ -91,8 +91,11 @@ impl Assembler {
         let tasks_of =
             |(index, component): (usize, &Component)| (component.id.clone(), topology.tasks_of(index).iter().collect());
 
-        let user_metrics: Vec<_> =
-            topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect();
+        let metrics_of = |component: &Component| {
+            let carried = program.kept_spouts().carry_metrics_over(&component.id, &control.failed);
+            carried.unwrap_or_else(|| UserMetrics::new(control.failed.clone()))
+        };
+        let user_metrics: Vec<_> = topology.components().iter().map(metrics_of).collect();
         program.participant().iter().for_each(|participant| participant.watch(&user_metrics));
 
         let resumption = program.participant().map(|participant| participant.resumption(topology));
@@ -491,6 +494,7 @@ impl Assembler {
             topology.components[part.component].execution == Execution::Blocking && !self.options.one_thread;
         let timeout_ns = u64::try_from(topology.message_timeout.as_nanos()).unwrap_or(u64::MAX);
         let tracking = self.tracked().then_some((timeout_ns, topology.max_spout_pending as usize));
+        let is_kept = topology.keeps_acks() && matches!(self.program.code(part.component), CodeKind::Spout(_, false));
         let cell = |(index, task): (usize, &TaskId)| {
             let parts = CellParts {
                 info: self.info(lane, part.component, *task),
@@ -505,6 +509,8 @@ impl Assembler {
                 running: starting.running.clone(),
                 health: self.control.health.clone(),
                 sources: self.sources.clone(),
+                clock: self.clock,
+                kept: is_kept.then(|| self.program.kept_spouts().clone()),
             };
             make(parts, own_thread)
         };

@@ -1,12 +1,13 @@
 //! Supervises a local run with checkpoints: rolls back after a failure, and stops with a last checkpoint.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use squall_component::metrics::UserSnapshotExt as _;
 use squall_component::program::ProgramExt as _;
-use squall_runtime::Options;
 use squall_runtime::checkpoint::{CheckpointError, Ended, LocalRun};
 use squall_runtime::metrics::Snapshot;
+use squall_runtime::{Options, Program};
 use squall_types::ComponentId;
 use squall_types::topology::Delivery;
 use tokio::time::{Instant, sleep};
@@ -44,6 +45,13 @@ impl Rollbacks {
     }
 }
 
+/// Sets whether the plain spouts stay open when the current generation ends.
+pub(crate) fn keep_spouts(program: &Program, whether: bool) {
+    let topology = program.topology();
+    let components = (0..topology.components().len()).filter(|_| whether);
+    program.kept_spouts().set_staying(components.flat_map(|component| topology.tasks_of(component).iter()));
+}
+
 /// Records the error that ended a run as the fatal error of `component`, or else of the first one.
 pub(crate) fn record_fatal(last: &mut Snapshot, component: Option<&ComponentId>, error: &CheckpointError) {
     if fatal(last).is_none()
@@ -71,8 +79,20 @@ pub(super) fn add_earlier(snapshot: &mut Snapshot, earlier: &Snapshot) {
 
 impl Runner<'_> {
     /// Runs one generation after another until the topology finishes, is stopped or keeps failing.
-    pub(super) async fn run_generations(mut self, mut stops: Stops) -> Result<Outcome, RunError> {
-        let (program, began) = (self.program.with_default_store(), Instant::now());
+    pub(super) async fn run_generations(mut self, stops: Stops) -> Result<Outcome, RunError> {
+        self.program = self.program.with_default_store();
+        let spouts = self.program.kept_spouts().clone();
+        let outcome = self.run_until_end(stops).await;
+
+        // A run that ends between two generations leaves its spouts open.
+        if let Some(closing) = spouts.close_except(&BTreeSet::new()) {
+            closing.await;
+        }
+        outcome
+    }
+
+    async fn run_until_end(mut self, mut stops: Stops) -> Result<Outcome, RunError> {
+        let (program, began) = (self.program, Instant::now());
         let mut run = tokio::select! {
             biased;
             started = LocalRun::start(&program, &self.options, Duration::ZERO) => started?,
@@ -80,7 +100,9 @@ impl Runner<'_> {
         };
         (self.on_start)(run.slot.monitor());
         // Rows count as acked when their checkpoint commits.
-        let mut watch = Watch::new(run.slot.monitor(), Delivery::AtLeastOnce, self.display);
+        let topology = program.topology().topology();
+        let delivery = if topology.keeps_acks() { topology.delivery } else { Delivery::AtLeastOnce };
+        let mut watch = Watch::new(run.slot.monitor(), delivery, self.display);
         let (time_limit, mut rollbacks) = (self.run_for.and_then(|time| began.checked_add(time)), Rollbacks::default());
         loop {
             let (cause, end) = supervise(&mut run, &mut watch, &mut stops, (time_limit, self.drain_timeout)).await;
@@ -98,8 +120,11 @@ impl Runner<'_> {
             };
             let delay = rollbacks.after(&run, &error).filter(|_| watch.draining.is_none());
             let component = run.failed_component();
+            keep_spouts(&program, delay.is_some());
             let books = run.slot.kill().await;
             if let Some(delay) = delay {
+                // The next generation resets the counters of the spouts that it continues.
+                let earlier = watch.snapshot();
                 tracing::warn!(code = %error.code(), "rolling back to the last checkpoint: {error}");
                 let restart = async {
                     sleep(delay).await;
@@ -111,7 +136,8 @@ impl Runner<'_> {
                     started = restart => {
                         run = started?;
                         (self.on_start)(run.slot.monitor());
-                        watch.earlier = Some(watch.snapshot());
+                        keep_spouts(&program, false);
+                        watch.earlier = Some(earlier);
                         watch.monitor = run.slot.monitor();
                         continue;
                     }

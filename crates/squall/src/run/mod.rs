@@ -15,7 +15,7 @@ use squall_runtime::{Monitor, Options, Program, StartError};
 use squall_types::codes;
 
 pub use error::RunError;
-pub(crate) use generations::{Rollbacks, record_fatal};
+pub(crate) use generations::{Rollbacks, keep_spouts, record_fatal};
 pub(crate) use outcome::Grouped;
 pub use outcome::{Cause, Outcome};
 pub use stops::Stopper;

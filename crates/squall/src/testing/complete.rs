@@ -271,7 +271,7 @@ pub fn complete_with_updates(
         let what = "crash_at needs a topology with checkpoints; call `checkpoints` on its builder".to_owned();
         return Err(StartError::Prepare { component, task, what, code: Some(squall_types::Code::new(2901)) }.into());
     };
-    if has_checkpoints && !books.cut_short {
+    if has_checkpoints && !program.topology().topology().keeps_acks() && !books.cut_short {
         mocks.values().for_each(Shared::commit_all);
     }
     let seen = capture.take();
@@ -314,6 +314,7 @@ fn put_mocks(
     mocks: &mut BTreeMap<ComponentId, Shared>,
 ) -> Result<(), CompleteError> {
     let tracked = builder.topology().is_tracked();
+    let keeps_acks = builder.topology().keeps_acks();
     let earlier = std::mem::take(mocks);
     for (spout, mock) in &options.mocks {
         let (component, code) = builder.code_mut(spout)?;
@@ -323,7 +324,8 @@ fn put_mocks(
         check(component, mock)?;
         let shared = earlier.get(spout).cloned().unwrap_or_else(|| Shared::new(mock.clone(), tracked));
         mocks.insert(spout.clone(), shared.clone());
-        *code = Code::spout(move || shared.spout()).rewindable();
+        let plain = Code::spout(move || shared.spout(!keeps_acks));
+        *code = if keeps_acks { plain } else { plain.rewindable() };
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::complete::{CompleteOptions, Ran};
 use super::error::CompleteError;
 use super::rows::Capture;
-use crate::run::{Rollbacks, record_fatal};
+use crate::run::{Rollbacks, keep_spouts, record_fatal};
 
 /// Runs generations until the topology finishes or fails for good. Rolled-back rows are removed from `capture`.
 ///
@@ -36,6 +36,8 @@ pub(super) async fn run(
         let ended = tokio::select! {
             biased;
             () = sleep_until(began + next_crash.unwrap_or(options.limit).min(Duration::from_secs(u32::MAX.into()))) => {
+                // A killed task stands for the loss of another slot, which the spouts survive.
+                keep_spouts(&program, next_crash.is_some_and(|at| !options.crashes.contains(&at)));
                 let pending = run.slot.kill().await.left;
                 next_crash.ok_or(CompleteError::Unfinished { limit: options.limit, pending })?;
                 crashes.pop();
@@ -51,6 +53,7 @@ pub(super) async fn run(
         let (elapsed, component) = (began.elapsed(), run.failed_component());
         let error = ended.and_then(Result::err);
         let delay = error.as_ref().and_then(|error| policy.after(&run, error));
+        keep_spouts(&program, delay.is_some());
         let books = run.slot.drain(Duration::from_secs(1)).await;
         if let Some(delay) = delay {
             tokio::time::sleep(delay).await;

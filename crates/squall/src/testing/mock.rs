@@ -197,8 +197,8 @@ impl Shared {
         self.state.lock()
     }
 
-    pub(super) fn spout(&self) -> MockSpout {
-        MockSpout { shared: self.clone(), task: 0, streams: BTreeMap::new(), waker: None }
+    pub(super) fn spout(&self, rewinds: bool) -> MockSpout {
+        MockSpout { shared: self.clone(), rewinds, task: 0, streams: BTreeMap::new(), waker: None }
     }
 
     /// Records that a last checkpoint has committed all emitted rows.
@@ -218,6 +218,8 @@ impl Shared {
 /// A task of a mocked spout.
 pub(super) struct MockSpout {
     shared: Shared,
+    /// Whether the task returns to a checkpoint as a source does, instead of relying on acks.
+    rewinds: bool,
     task: usize,
     streams: BTreeMap<StreamId, StreamHandle>,
     waker: Option<SpoutWaker>,
@@ -300,7 +302,7 @@ impl Spout for MockSpout {
     }
 
     fn rewindable(&mut self) -> Option<&mut dyn Rewindable> {
-        Some(self)
+        if self.rewinds { Some(self) } else { None }
     }
 }
 

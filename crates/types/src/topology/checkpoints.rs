@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::settings::KEEP_ACKS;
 use super::{CheckpointStore, Delivery, Topology};
 
 /// Turns on checkpoints: periodic, consistent copies of keyed state, timers, source positions and staged output.
 ///
-/// After a failure, the whole topology restarts from the newest checkpoint. Checkpoints replace acks, so the
-/// topology's [`Delivery`] has no effect.
+/// After a failure, the whole topology restarts from the newest checkpoint. Checkpoints replace acks and
+/// the topology's [`Delivery`], unless it [keeps them](Topology::keeps_acks).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Checkpoints {
@@ -47,9 +48,15 @@ impl Default for Checkpoints {
 }
 
 impl Topology {
-    /// Returns `true` if rows are tracked with acks: delivery is at least once, and there are no checkpoints.
+    /// Returns `true` if rows are tracked with acks: delivery is at least once, and checkpoints do not replace them.
     pub fn is_tracked(&self) -> bool {
-        self.delivery == Delivery::AtLeastOnce && self.checkpoints.is_none()
+        self.delivery == Delivery::AtLeastOnce && (self.checkpoints.is_none() || self.keeps_acks())
+    }
+
+    /// Returns `true` if the topology takes checkpoints, but treats tuples as if it had none: a failed tuple fails only
+    /// its root, and a barrier waits for no token.
+    pub fn keeps_acks(&self) -> bool {
+        self.checkpoints.is_some() && KEEP_ACKS.get(&self.config) == Some(true)
     }
 }
 

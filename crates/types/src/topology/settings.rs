@@ -18,14 +18,20 @@ pub const AUTOSCALE_WINDOW: Setting<Duration> = Setting::duration("squall.autosc
 pub const AUTOSCALE_SHRINK_AFTER: Setting<Duration> = Setting::duration("squall.autoscale_shrink_after");
 /// The typed form of [`BARRIERS_SETTING`].
 pub const BARRIERS: Setting<bool> = Setting::new(BARRIERS_SETTING);
+/// Whether a program may discard the saved state of components that it no longer has.
+pub const DROP_UNMATCHED: Setting<bool> = Setting::new("squall.drop_unmatched");
 /// The typed form of [`EARLIER_STATE_SETTING`].
 pub const EARLIER_STATE: Setting<BTreeMap<u32, String>> = Setting::new(EARLIER_STATE_SETTING);
 /// Whether the waiting output of a transactional sink brings the next checkpoint forward.
 pub const EARLY_COMMIT: Setting<bool> = Setting::new("squall.early_commit");
 /// The guarantee of each sink of a pipeline, by the sink's name.
 pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GUARANTEES_SETTING);
+/// Whether a topology with checkpoints also tracks its rows with acks.
+pub const KEEP_ACKS: Setting<bool> = Setting::new("squall.keep_acks");
 /// Whether a source accepts connections, so that its clients depend on the worker that it runs on.
 pub const LISTENS: Setting<bool> = Setting::new("squall.listens");
+/// Whether a program has turned checkpoints off, and so accepts that a crash loses its keyed state.
+pub const NO_CHECKPOINTS: Setting<bool> = Setting::new("squall.no_checkpoints");
 /// The time within which a new version's sources and sinks must open.
 pub const OPEN_TIMEOUT: Setting<Duration> = Setting::duration("squall.open_timeout");
 /// The types and columns of a pipeline's components, in the form that the dashboard sends to browsers.

@@ -151,6 +151,9 @@ impl Storage {
 
                 let is_expected = manifest.precedes_rebuild(topology);
                 for component in manifest.check(topology)?.into_iter().filter(|_| !is_expected) {
+                    if self.setup.refuses_unmatched {
+                        return Err(unmatched(&component).into());
+                    }
                     tracing::warn!(component, "dropping the saved state of a component that no longer exists");
                 }
                 for component in manifest.added(topology).into_iter().filter(|_| !is_expected) {
@@ -169,6 +172,13 @@ impl Storage {
             return Ok(claim);
         }
     }
+}
+
+fn unmatched(component: &str) -> StoreError {
+    let message = format!(
+        "the checkpoint has state for {component:?}, which the topology lacks; pass --drop-unmatched to discard it"
+    );
+    StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE)
 }
 
 impl Claim {

@@ -79,6 +79,6 @@ async fn linked_and_packed_state_restores_and_becomes_a_savepoint_of_format_5() 
         std::fs::write(&path, savepoint).unwrap();
 
         assert_restores(&storage).await;
-        assert_restores(&Storage::new(memory()).with_setup(Setup { external: None, savepoint: Some(path) })).await;
+        assert_restores(&Storage::new(memory()).with_setup(Setup { savepoint: Some(path), ..Setup::default() })).await;
     }
 }

@@ -50,6 +50,9 @@ pub struct Setup {
     pub external: Option<External>,
     /// The savepoint to start from if there are no checkpoints yet.
     pub savepoint: Option<PathBuf>,
+    /// Whether a claim fails if it would drop the data of a component that the topology lacks. Only a program's local
+    /// run sets it, because pipelines and updates are checked before they start.
+    pub refuses_unmatched: bool,
 }
 
 /// The place where one topology keeps its checkpoints. Cheap to clone.

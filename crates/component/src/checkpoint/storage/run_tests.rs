@@ -137,7 +137,7 @@ async fn a_held_checkpoint_becomes_a_savepoint_that_needs_no_other_file() {
     assert_no_leak(&storage).await;
 
     std::fs::write(folder.path().join("savepoint"), bytes).unwrap();
-    let setup = Setup { external: None, savepoint: Some(folder.path().join("savepoint")) };
+    let setup = Setup { savepoint: Some(folder.path().join("savepoint")), ..Setup::default() };
     let imported = Storage::new(memory()).with_setup(setup);
     for count in [3, 1, 2, 2] {
         let (mut claim, mut tasks) = start(&imported, count).await.unwrap();

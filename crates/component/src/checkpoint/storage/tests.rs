@@ -97,13 +97,13 @@ async fn head(storage: &Storage) -> Head {
 
 fn external(home: Arc<dyn Store>, store: &Arc<dyn Store>, url: &str, take_over: bool) -> Storage {
     let external = External { store: store.clone(), url: url.to_owned(), owner: None, take_over };
-    Storage::new(home).with_setup(Setup { external: Some(external), savepoint: None })
+    Storage::new(home).with_setup(Setup { external: Some(external), ..Setup::default() })
 }
 
 async fn savepoint_setup(folder: &tempfile::TempDir) -> Setup {
     let path = folder.path().join("savepoint");
     std::fs::write(&path, savepoint().await).unwrap();
-    Setup { external: None, savepoint: Some(path) }
+    Setup { savepoint: Some(path), ..Setup::default() }
 }
 
 #[tokio::test]
@@ -206,6 +206,21 @@ async fn a_savepoint_starts_a_new_lineage_once_and_never_replaces_checkpoints() 
     let interrupted = Storage::new(Faulty::new(6, None));
     assert!(claim(&interrupted.clone().with_setup(setup), 0).await.is_err());
     assert!(refusal(&interrupted).await.1.contains("import of a savepoint did not finish"));
+}
+
+#[tokio::test]
+async fn a_claim_that_refuses_unmatched_state_leaves_it_in_place() {
+    let lenient = Storage::new(memory());
+    let strict = lenient.clone().with_setup(Setup { refuses_unmatched: true, ..Setup::default() });
+    commit(&strict, &mut claim(&strict, 0).await.unwrap(), 1).await.unwrap();
+    let mut first = claim(&strict, 0).await.unwrap();
+    first.set_at_rest(true).await.unwrap();
+
+    let renamed = topology(2, |count| count.id = "total".into());
+    let Err(error) = strict.claim(&renamed, 0).await else { panic!("the claim was not refused") };
+    assert!(error.to_string().contains("\"count\", which the topology lacks; pass --drop-unmatched"), "{error}");
+    assert!(claim(&strict, 0).await.unwrap().restored().is_some());
+    assert!(lenient.claim(&renamed, 0).await.is_ok());
 }
 
 #[tokio::test]

@@ -265,7 +265,9 @@ impl Common {
         self.counts.rows_lost(rows.len());
         let mut acks = AckOut::new(self.shared_routes.now().acks.clone());
         for (row, why) in rows {
-            self.fail_generation(|| format!("a row could not be sent to another slot: {why}"));
+            if self.rolls_back_for_rows() {
+                self.fail_generation(|| format!("a row could not be sent to another slot: {why}"));
+            }
             let more = batch.more_anchors.iter().filter(|(of, _)| *of as usize == row).map(|(_, anchor)| anchor.root);
             let roots = more.chain([batch.anchor(row).root]);
             roots.for_each(|root| acks.fail(root, Some(why.clone())));

@@ -25,6 +25,11 @@ impl Common {
         self.control.participant.as_ref().map_or(0, |participant| participant.generation().number)
     }
 
+    /// Returns `true` if a row that cannot be sent ends the generation, because it has no root to fail.
+    pub fn rolls_back_for_rows(&self) -> bool {
+        self.generation() != 0 && !self.topology.topology().keeps_acks()
+    }
+
     /// Refuses a peer of another generation. The peer may retry, because either slot may be about to start the other's
     /// generation.
     pub fn check_generation(&self, hello: &Hello) -> Result<(), Refusal> {

@@ -177,7 +177,6 @@ fn topologies_that_cannot_be_restored_are_refused() {
         assert_eq!(error.code().unwrap().number(), 2901);
         error.to_string()
     };
-    assert!(refusal(topology(), CompleteOptions::new()).contains("implement Source"));
     let mut cycle = topology();
     cycle.bolt("loop", Batcher::default).shuffle("in").shuffle("loop");
     assert!(refusal(cycle, options()).contains("part of a cycle"));

@@ -1,5 +1,6 @@
 //! Checkpoints inside one process.
 
+mod acks;
 mod crashes;
 mod kit;
 mod parts;

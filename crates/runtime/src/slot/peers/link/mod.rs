@@ -260,7 +260,7 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
             in_flight.record_sent(rows - sent.left_out.len());
             if !sent.left_out.is_empty() {
                 common.lose(&batch, sent.left_out.iter().map(|(row, why)| (*row, why.to_string().into())));
-                if common.generation() != 0 {
+                if common.rolls_back_for_rows() {
                     return;
                 }
             }
