@@ -266,6 +266,7 @@ fn append(dir: &Path, name: &str) -> std::io::Result<File> {
 
 fn main() -> ExitCode {
     let mut topology = TopologyBuilder::new("oracle");
+    topology.without_checkpoints();
     // Lost messages must fail immediately, so the timeout is too long to hide one that does not.
     topology.max_spout_pending(20_000).message_timeout(Duration::from_secs(600));
     topology.spout("numbers", Numbers::default).parallelism(2);

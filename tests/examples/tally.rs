@@ -171,6 +171,7 @@ impl Sink for Files {
 
 fn main() -> ExitCode {
     let mut topology = TopologyBuilder::new("tally");
+    topology.without_checkpoints();
     topology.source("numbers", SourceSettings::default(), Numbers::default).parallelism(2);
     topology.bolt("count", Count::default).parallelism(3).tasks(4).fields("numbers", ["key"]);
     topology.sink("files", OnError::Reject, Files::default).parallelism(2).shuffle("count");

@@ -14,7 +14,7 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, |it| u32::try_from(it.get()).unwrap_or(1));
     let (cpu, memory) = (60 * cores, 128);
     let mut topology = TopologyBuilder::new("flow");
-    topology.max_spout_pending(1_000_000).message_timeout(Duration::from_secs(600));
+    topology.without_checkpoints().max_spout_pending(1_000_000).message_timeout(Duration::from_secs(600));
     topology.spout("source", Source::default).parallelism(3).resources(cpu, memory);
     topology.bolt("pass", || Pass).parallelism(3).resources(cpu, memory).shuffle("source").unchained();
     let sink = topology.bolt("sink", Sink::default).parallelism(3).tasks(24).resources(cpu, memory);

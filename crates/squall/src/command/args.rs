@@ -41,12 +41,18 @@ pub struct Args {
     /// Override the topology's delivery guarantee
     #[arg(long, value_enum, value_name = "GUARANTEE")]
     pub delivery: Option<DeliveryArg>,
-    /// Save the positions of sources in this directory, and resume from them
+    /// Save keyed state and the positions of sources in this directory, and resume from them
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
     /// Start with the state and source positions in this savepoint
     #[arg(long, value_name = "SAVEPOINT")]
     pub from: Option<PathBuf>,
+    /// Take no checkpoints, and accept that a crash loses keyed state
+    #[arg(long)]
+    pub no_checkpoints: bool,
+    /// Discard the saved state of components that the topology no longer has
+    #[arg(long)]
+    pub drop_unmatched: bool,
     /// Drain and exit after this duration
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub run_for: Option<Duration>,

@@ -4,8 +4,8 @@ use std::fmt::{self, Write as _};
 use std::process::ExitCode;
 
 use squall_runtime::metrics::{ComponentSnapshot, Snapshot};
-use squall_types::Code;
 use squall_types::topology::{Invalid, NoSuchComponent};
+use squall_types::{Code, ComponentId};
 
 use crate::run::{Grouped, RunError};
 use crate::{DeliveryStats, Runner};
@@ -25,6 +25,17 @@ pub enum CommandError {
     /// The topology is invalid.
     #[error(transparent)]
     Invalid(#[from] Invalid),
+    /// The topology has keyed state, and cannot take checkpoints.
+    #[error(
+        "a crash would lose the keyed state of `{stateful}`: `{in_cycle}` is part of a cycle, so the topology cannot take \
+         checkpoints"
+    )]
+    UnprotectedState {
+        /// A bolt with keyed state.
+        stateful: ComponentId,
+        /// A bolt on a cycle.
+        in_cycle: ComponentId,
+    },
     /// The topology failed to start.
     #[error(transparent)]
     Run(#[from] RunError),
@@ -38,7 +49,7 @@ impl CommandError {
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) | Self::NoSuchComponent(_) => ExitCode::from(USAGE),
-            Self::Invalid(_) | Self::Run(_) | Self::NoOutput(_) => ExitCode::FAILURE,
+            Self::Invalid(_) | Self::UnprotectedState { .. } | Self::Run(_) | Self::NoOutput(_) => ExitCode::FAILURE,
         }
     }
 
@@ -54,6 +65,11 @@ impl CommandError {
             Self::NoSuchComponent(error) => report(error.code(), error, error.next_step()),
             Self::Invalid(invalid) => {
                 invalid.problems().map(|problem| report(problem.code(), problem, problem.next_step())).collect()
+            }
+            Self::UnprotectedState { .. } => {
+                let next_step = "remove the cycle, or accept the loss with `squall submit PROGRAM -- --no-checkpoints` or \
+                                 `TopologyBuilder::without_checkpoints`";
+                report(Code::new(2908), self, next_step)
             }
             Self::Run(error) => report(error.code(), error, error.next_step()),
             Self::NoOutput(_) => report(Code::new(3004), self, "check stdout for a full disk or a closed pipe"),

@@ -3,6 +3,7 @@
 mod args;
 mod describe;
 mod diagnostics;
+mod keyed_state;
 mod settings;
 #[cfg(unix)]
 mod slot;
@@ -12,7 +13,9 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use squall_component::environment::slot_folder;
+use squall_component::program::ProgramExt as _;
 use squall_runtime::Options;
+use squall_types::topology::settings::DROP_UNMATCHED;
 use tracing_subscriber::filter::LevelFilter;
 
 pub use describe::describe;
@@ -34,6 +37,10 @@ use crate::run::{Outcome, Runner};
 /// - 0 if the topology finished or drained completely, and no root was abandoned;
 /// - 1 if it failed to start, did not drain completely, abandoned roots, or a tick or watermark call failed;
 /// - 2 if the command line is invalid.
+///
+/// With `--describe`, and therefore on a cluster, a topology with keyed state takes checkpoints and
+/// [keeps its acks](TopologyBuilder::keep_acks), unless it has turned checkpoints on or off itself. So it does with
+/// `--state` and `--from`.
 ///
 /// If a component is still hung after the drain, this function exits the process instead of returning.
 ///
@@ -63,7 +70,13 @@ pub fn main(topology: TopologyBuilder) -> ExitCode {
 
 fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandError> {
     settings::apply(args, &mut topology)?;
-    let program = topology.build()?;
+    if args.describe || args.state.is_some() || args.from.is_some() {
+        keyed_state::protect(&mut topology)?;
+    }
+
+    let refuses_unmatched = !DROP_UNMATCHED.is_set(&topology.topology().config);
+    let mut program = topology.build()?;
+    program.checkpoint_setup().refuses_unmatched = refuses_unmatched;
     program.check_checkpoints().map_err(crate::RunError::Start)?;
     let mut options = Options::default();
     if let Some(cores) = args.cores {

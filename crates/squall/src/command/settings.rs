@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 use squall_types::topology::NoSuchComponent;
+use squall_types::topology::settings::DROP_UNMATCHED;
 
 use super::args::Args;
 use crate::TopologyBuilder;
@@ -95,6 +96,12 @@ pub fn apply(args: &Args, topology: &mut TopologyBuilder) -> Result<(), NoSuchCo
     }
     if let Some(delivery) = args.delivery {
         topology.delivery(delivery.into());
+    }
+    if args.no_checkpoints {
+        topology.without_checkpoints();
+    }
+    if args.drop_unmatched {
+        topology.set(&DROP_UNMATCHED, true);
     }
     Ok(())
 }

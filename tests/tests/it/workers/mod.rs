@@ -5,6 +5,7 @@ mod deaths;
 mod deployments;
 mod guard;
 mod health;
+mod keyed_state;
 mod life;
 mod lines;
 mod metrics;

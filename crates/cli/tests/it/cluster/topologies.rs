@@ -4,6 +4,9 @@ use serde_json::Value;
 
 use crate::cluster::support::{Up, Worker, word_count};
 
+/// With checkpoints, the word count would finish as soon as its input ends.
+const KEEPS_RUNNING: &str = "-- --no-checkpoints";
+
 /// Returns the strings under `key` in a JSON list.
 fn texts(value: &Value, key: &str) -> Vec<String> {
     value.as_array().unwrap().iter().map(|it| it[key].as_str().unwrap().to_owned()).collect()
@@ -26,7 +29,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
         (Value::Array(vec![]), Value::Array(vec![]))
     );
 
-    let (code, stdout, stderr) = up.run(&format!("submit {program} --wait"));
+    let (code, stdout, stderr) = up.run(&format!("submit {program} --wait {KEEPS_RUNNING}"));
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 1\n"), "{stderr}");
     assert!(stderr.starts_with("package ") && stderr.ends_with(": uploading\n"), "{stderr}");
     let described = up.json("describe word-count");
@@ -35,12 +38,12 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
 
     let (code, _, stderr) = up.run(&format!("submit {program}"));
     assert!(code == 1 && stderr.contains("topology word-count already exists"), "{stderr}");
-    let (code, stdout, stderr) = up.run(&format!("submit {program} --update --wait"));
+    let (code, stdout, stderr) = up.run(&format!("submit {program} --update --wait {KEEPS_RUNNING}"));
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 2\n"), "{stderr}");
     assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
     // The previous version is still on standby, and resumes.
     assert_eq!(up.run("rollback word-count@1 --discard-state --wait").1, "word-count is rolled back as version 1\n");
-    let again = format!("submit {program} --update --in-place --start-empty --wait");
+    let again = format!("submit {program} --update --in-place --start-empty --wait {KEEPS_RUNNING}");
     assert_eq!(up.run(&again).1, "word-count is submitted as version 3\n");
     assert_eq!(
         up.run("rollback word-count@1 --in-place --discard-state --wait").1,

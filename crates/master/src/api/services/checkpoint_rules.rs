@@ -11,7 +11,8 @@ use squall_types::Code;
 use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, HEAD_KEY, NEWEST_FORMAT, STORED_FORM};
 use squall_types::cluster::{BlobId, TopologyName};
 use squall_types::topology::rebuild::REBUILD;
-use squall_types::topology::{Checked, Component};
+use squall_types::topology::settings::{DROP_UNMATCHED, PIPELINE};
+use squall_types::topology::{Checked, Component, Kind};
 
 use super::read;
 use super::upgrade::UpgradeOptions;
@@ -20,6 +21,7 @@ use crate::results::Chains;
 
 /// The error code for an update that would not find the topology's checkpoints.
 pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
+const UNMATCHED_STATE: Code = Code::new(2918);
 const RESULT_CYCLE: Code = Code::new(7213);
 
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
@@ -33,8 +35,11 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
         }
         (Target::Earlier(_), None) => return Ok(()),
     };
-    let old = old.filter(|old| old.has_checkpoints());
     let new = read::checked(read::topology(description)?)?;
+    if let (Some(old), Target::Submitted(_)) = (old, to) {
+        refuse_unmatched(old.shape().checked(), &new)?;
+    }
+    let old = old.filter(|old| old.has_checkpoints());
     refuse_old_program(state, &new, package)?;
     if let Some(problem) = new.checkpoint_problem() {
         return Err(Fault::field("description", problem));
@@ -74,6 +79,35 @@ fn refuse_old_program(state: &State, version: &Checked, package: Option<BlobId>)
     let cause = format!("that version of {} takes checkpoints with a program from before release 0.5.0", topology.name);
     let next_step = "use `squall apply FILE --upgrade` for a pipeline, or submit a new build of a program";
     Err(Fault::new(tonic::Code::FailedPrecondition, TOO_OLD, cause, next_step))
+}
+
+/// Refuses an update of a program that would drop saved data, unless it asks for that. Data is matched by name, so a
+/// renamed component looks like a removed one. The edits of pipelines have their own review.
+fn refuse_unmatched(old: &Checked, new: &Checked) -> Answer<()> {
+    let config = &new.topology().config;
+    if PIPELINE.is_set(config) || DROP_UNMATCHED.is_set(config) {
+        return Ok(());
+    }
+
+    let is_in = |topology: &Checked, it: &Component| topology.index_of_stored(it.stored_name()).is_some();
+    let keeps_state = old.components().iter().any(|it| !it.keeps.is_empty());
+    let adds_spout = new.components().iter().any(|it| it.kind == Kind::Spout && !is_in(old, it));
+
+    for removed in old.components().iter().filter(|it| !is_in(new, it)) {
+        let cause = if !removed.keeps.is_empty() {
+            format!("the new version has no component `{}`, so its keyed state would be dropped", removed.id)
+        } else if removed.kind == Kind::Spout && adds_spout && keeps_state {
+            format!(
+                "the new version replaces `{}` and drops its positions, so keyed state may count rows again",
+                removed.id
+            )
+        } else {
+            continue;
+        };
+        let next_step = "keep the component's name, or use `squall submit PROGRAM --update -- --drop-unmatched`";
+        return Err(Fault::new(tonic::Code::FailedPrecondition, UNMATCHED_STATE, cause, next_step));
+    }
+    Ok(())
 }
 
 /// Refuses a pipeline that would read its own results through other pipelines.
@@ -340,6 +374,23 @@ mod tests {
         assert_eq!(refusal(s3("s3://bucket/b", "east"), "i64"), Some(CHECKPOINTS_LEFT_BEHIND));
         assert_eq!(refusal(masters(), "i64"), Some(CHECKPOINTS_LEFT_BEHIND));
         assert_eq!(refusal(s3("s3://bucket/a", "east"), "str"), Some(Code::new(5031)));
+    }
+
+    #[test]
+    fn an_update_drops_the_data_of_a_renamed_component_only_on_request() {
+        let history = running(masters());
+        for component in [0, 1] {
+            let submit = version(masters(), "i64");
+            let description: Value = serde_json::from_str(&submit.description).unwrap();
+            let id = description["components"][component]["id"].to_string();
+            let mut renamed: Value = serde_json::from_str(&submit.description.replace(&id, "\"other\"")).unwrap();
+            renamed["name"] = description["name"].clone();
+            let with = |description: &Value| Submit { description: description.to_string().into(), ..submit.clone() };
+
+            assert_eq!(refusal(&history, with(&renamed), false), Some(UNMATCHED_STATE));
+            renamed["config"][DROP_UNMATCHED.key()] = true.into();
+            assert_eq!(refusal(&history, with(&renamed), false), None);
+        }
     }
 
     #[test]
