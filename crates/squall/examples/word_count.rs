@@ -5,8 +5,8 @@
 use std::process::ExitCode;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, Next, Result, Spout, SpoutCollector, StateHandle, Timestamp,
-    TopologyBuilder, Tuple,
+    Bolt, BoltContext, Checkpoints, Collector, Declarer, Discovery, Next, RecordBatch, Result, Source, SourceCollector,
+    SourceSettings, SplitHandle, SpoutContext, StateHandle, Timestamp, TopologyBuilder, Tuple, Value,
 };
 
 // Rows and keys allocate often, and mimalloc is faster at that than the system allocator.
@@ -37,31 +37,53 @@ struct Count<'a> {
     count: i64,
 }
 
-/// Emits each sentence a thousand times.
+/// Reads each sentence a thousand times.
 #[derive(Default)]
 struct Sentences {
-    emitted: usize,
+    split: Option<SplitHandle>,
+    next: usize,
 }
 
 impl Sentences {
     const ROWS: usize = 1_000 * SENTENCES.len();
+    const BATCH: usize = 500;
 }
 
-impl Spout for Sentences {
-    type Id = usize;
+impl Source for Sentences {
+    /// The number of sentences that were read.
+    type Position = usize;
 
-    fn declare(&self, streams: &mut Declarer) {
-        streams.emits::<Sentence>();
+    fn fields(&self) -> Vec<String> {
+        vec!["text".to_owned()]
     }
 
-    fn next(&mut self, out: &mut SpoutCollector<'_, usize>) -> Result<Next> {
-        for _ in 0..out.capacity() {
-            if self.emitted == Self::ROWS {
-                return Ok(Next::Done);
-            }
-            out.emit_with(self.emitted, Sentence { text: SENTENCES[self.emitted % SENTENCES.len()] });
-            self.emitted += 1;
+    fn open(&mut self, _: &mut SpoutContext<'_>) -> Result {
+        Ok(())
+    }
+
+    fn discover(&mut self) -> Result<Discovery<usize>> {
+        Ok(Discovery::complete(vec![squall::Split::new("all", 0)]))
+    }
+
+    fn assign(&mut self, split: SplitHandle, _: &str, from: usize) -> Result {
+        self.split = Some(split);
+        self.next = from;
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, usize>) -> Result<Next> {
+        let split = self.split.expect("assign has set it");
+        let end = Self::ROWS.min(self.next + Self::BATCH);
+        if self.next >= end {
+            return Ok(Next::Done);
         }
+
+        let mut batch = RecordBatch::new(1);
+        for number in self.next..end {
+            batch.push([Value::from(SENTENCES[number % SENTENCES.len()])]);
+        }
+        self.next = end;
+        out.batch(split, end, batch);
         Ok(Next::More)
     }
 }
@@ -82,7 +104,7 @@ impl Bolt for Split {
     }
 }
 
-/// Counts each word in keyed state, which outlives a restart of the task.
+/// Counts each word in keyed state, which survives a crash.
 #[derive(Default)]
 struct Counter {
     counts: Option<StateHandle<String, i64>>,
@@ -141,7 +163,8 @@ impl Bolt for Report {
 
 fn topology() -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("word-count");
-    topology.spout("sentences", Sentences::default);
+    topology.checkpoints(Checkpoints::default());
+    topology.source("sentences", SourceSettings::default(), Sentences::default);
     topology.bolt("split", || Split).parallelism(2).shuffle("sentences");
     topology.bolt("count", Counter::default).parallelism(2).fields("split", ["word"]);
     topology.bolt("report", Report::default).global("count");
