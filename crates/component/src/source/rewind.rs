@@ -96,8 +96,10 @@ impl Rewindable for Task {
             let mut saved =
                 SplitEntry { position: position.to_string(), event_time: *event_time, skip, jumps, history };
             // A rate limit or a slow sink can spread a batch over many checkpoints, so the barrier does not wait.
+            // Its rows count as read only if none is unacked.
             if let Some((cursor, end)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
                 && self.settings.rewind == Rewind::Replayable
+                && self.window.is_empty()
             {
                 let exact = self.source.position_in_batch(end.split, &end.position, cursor.consumed());
                 match exact.map(|position| position.encode()) {
@@ -110,6 +112,10 @@ impl Rewindable for Task {
             entry.splits.insert(id.clone(), saved);
         }
         entry.watermark = micros(if self.is_finished() { Timestamp::MAX } else { self.tracker.watermark });
+        // With acks, the positions precede all unacked rows, which must not be late when they are read again.
+        if let Some(held) = self.window.watermark(true) {
+            entry.watermark = micros(held);
+        }
         if self.splits.can_be_rebuilt {
             entry.has_loaded = self.has_loaded || self.is_finished();
             entry.floor = micros(self.tracker.floor).filter(|_| self.forwards_late_rows());
