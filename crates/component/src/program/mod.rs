@@ -9,7 +9,7 @@ use std::sync::Arc;
 use squall_types::topology::{Checked, Execution};
 use tokio::sync::watch;
 
-use crate::api::{AsyncBolt, AsyncFactory, Bolt, BoltFactory, DynAsyncBolt, Spout, SpoutWaker};
+use crate::api::{AsyncBolt, AsyncFactory, Bolt, BoltFactory, DynAsyncBolt, LATE, Spout, SpoutWaker};
 use crate::checkpoint::storage::{Setup, Storage};
 use crate::checkpoint::{Participant, UNSUPPORTED};
 use crate::clock::Clock;
@@ -17,7 +17,7 @@ use crate::health::Health;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::{BATCH, CustomGrouping};
 use crate::sink::{Sink, SinkFactory};
-use crate::source::{Erased, Source, SourceFactory, SourceRegistry, SourceSettings, SourceSpout};
+use crate::source::{Erased, EventTime, Source, SourceFactory, SourceRegistry, SourceSettings, SourceSpout};
 use crate::spout_task::{
     Keeper, KeptSpouts, MakeSpout, Owner, RootIdSpace, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout,
 };
@@ -146,8 +146,11 @@ impl Code {
             Arc::new(move |mut parts, _| {
                 // Admission counts rows, and a root of a source has up to a batch of them.
                 parts.tracking = parts.tracking.map(|(timeout_ns, roots)| (timeout_ns, roots.saturating_mul(BATCH)));
-                let (make, settings, shared) =
+                let (make, mut settings, shared) =
                     (make.clone(), settings.clone(), parts.sources.get(parts.info.stored_name()));
+                if has_late_reader(&parts.info) {
+                    settings.event_time = settings.event_time.map(EventTime::with_late_reader);
+                }
                 let make = Arc::new(move || SourceSpout::new(make.clone(), settings.clone(), shared.clone()));
                 Box::new(SpoutTask::new(with(parts, make, |_, _| {})))
             }),
@@ -184,6 +187,12 @@ impl Code {
     pub fn async_bolt<B: AsyncBolt>(make: impl Fn() -> B + Send + Sync + 'static) -> Self {
         Self(CodeKind::Async(Arc::new(move || Box::new(make()) as Box<dyn DynAsyncBolt>)))
     }
+}
+
+/// Returns `true` if a bolt subscribes to the late rows of a task's component.
+fn has_late_reader(info: &TaskInfo) -> bool {
+    let mut inputs = info.topology.iter().flat_map(|topology| topology.components()).flat_map(|it| &it.inputs);
+    inputs.any(|input| input.from == info.component && input.stream.as_str() == LATE)
 }
 
 fn with<S: Spout>(parts: CellParts, make: MakeSpout<S>, set_owner: fn(&mut S, Owner)) -> SpoutParts<S> {

@@ -16,13 +16,15 @@ use crate::output::{OnError, rejected_columns};
 pub enum OnLate {
     /// The source sends the row to its stream [`LATE`](crate::LATE). It does the same with a row that is behind the
     /// task's watermark because its split is new or was idle.
-    #[default]
+    ///
+    /// This is the default if that stream has a subscriber.
     Divert,
     /// The row is emitted with its split's [watermark](crate::Collector::row_watermark), and each bolt decides whether
     /// it can still use the row.
     ///
     /// If the task's watermark has passed an idle split, it goes back when that split delivers rows again. A row far
     /// ahead of its neighbours advances the watermark only if the next two rows confirm the jump.
+    #[default]
     Forward,
 }
 
@@ -64,6 +66,8 @@ pub struct EventTime {
     pub advance_when_idle: bool,
     /// The handling of a row that is more than `max_delay` behind.
     pub on_late: OnLate,
+    /// Whether `on_late` was set, even if only to its default.
+    has_explicit_on_late: bool,
     pub(super) computed: Option<Computed>,
 }
 
@@ -77,6 +81,7 @@ impl EventTime {
             max_future: Duration::from_secs(3_600),
             advance_when_idle: true,
             on_late: OnLate::default(),
+            has_explicit_on_late: false,
             computed: None,
         }
     }
@@ -94,7 +99,12 @@ impl EventTime {
     /// Sets the handling of late rows. It has no effect on [computed](Self::computed) times.
     #[must_use]
     pub fn on_late(self, on_late: OnLate) -> Self {
-        if self.computed.is_some() { self } else { Self { on_late, ..self } }
+        if self.computed.is_some() { self } else { Self { on_late, has_explicit_on_late: true, ..self } }
+    }
+
+    /// Returns the rules for a source whose stream of late rows has a subscriber.
+    pub(crate) fn with_late_reader(self) -> Self {
+        if self.has_explicit_on_late { self } else { self.on_late(OnLate::Divert) }
     }
 
     pub(super) fn rules(&self) -> Rules {

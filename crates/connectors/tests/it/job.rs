@@ -9,7 +9,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use squall::metrics::Snapshot;
-use squall::{Bolt, Collector, Column, Declarer, EventTime, OnError, Runner, SourceSettings, TopologyBuilder, Tuple};
+use squall::{
+    Bolt, Collector, Column, Declarer, EventTime, OnError, OnLate, Runner, SourceSettings, TopologyBuilder, Tuple,
+};
 use squall_connectors::registry::{self, SinkConnector, SourceConnector, TableConnector, Visitor};
 use squall_formats::Pushdown;
 use squall_test_servers::wait_for;
@@ -375,7 +377,8 @@ fn build(spec: &Spec) -> TopologyBuilder {
     }
     let mut settings = SourceSettings::default();
     settings.rate = spec.rate;
-    settings.event_time = spec.event_time.as_ref().map(|field| EventTime::new(field, Duration::ZERO));
+    settings.event_time =
+        spec.event_time.as_ref().map(|field| EventTime::new(field, Duration::ZERO).on_late(OnLate::Divert));
     if let Some(idle_after) = spec.idle_after {
         settings.event_time = settings.event_time.map(|it| it.idle_after(idle_after));
     }

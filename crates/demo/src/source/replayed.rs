@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use squall::metrics::{Counter, Gauge, Text};
 use squall::{
-    Discovery, EventTime, HealthReporter, Next, RecordBatch, Result, Source, SourceCollector, SourceEvent,
+    Discovery, EventTime, HealthReporter, Next, OnLate, RecordBatch, Result, Source, SourceCollector, SourceEvent,
     SourceSettings, Split, SplitHandle, SpoutContext, Timestamp, Value,
 };
 
@@ -39,7 +39,7 @@ const MAX_WINDOWS: u32 = 100_000;
 pub fn source_settings(settings: &Settings) -> SourceSettings {
     // Turn off `max_future`: `Replayed` checks the times itself, and its last watermark can be up to one slide after
     // the newest post.
-    let event_time = EventTime::new("newest", Duration::ZERO).max_future(Duration::MAX);
+    let event_time = EventTime::new("newest", Duration::ZERO).max_future(Duration::MAX).on_late(OnLate::Divert);
     // Replaying the posts after a failed one would count them twice.
     SourceSettings::default().event_time(event_time).replay_in_order(settings.panic_every.is_none())
 }

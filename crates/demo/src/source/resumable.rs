@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Gauge;
 use squall::{
-    Discovery, EventTime, Next, RecordBatch, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle,
-    SpoutContext, Timestamp, Value,
+    Discovery, EventTime, Next, OnLate, RecordBatch, Result, Source, SourceCollector, SourceSettings, Split,
+    SplitHandle, SpoutContext, Timestamp, Value,
 };
 
 use super::generated::due;
@@ -25,7 +25,8 @@ const WAVE_WAIT: Duration = Duration::from_millis(10);
 /// Returns the settings for a [`Resumable`] source.
 pub fn source_settings() -> SourceSettings {
     // Turn off `max_future`, because the last watermark can be up to one slide ahead of the clock.
-    SourceSettings::default().event_time(EventTime::new("at", Duration::ZERO).max_future(Duration::MAX))
+    SourceSettings::default()
+        .event_time(EventTime::new("at", Duration::ZERO).max_future(Duration::MAX).on_late(OnLate::Divert))
 }
 
 /// The progress of one stream of posts.

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use squall::testing::{CompleteOptions, complete_topology};
-use squall::{EventTime, LATE, OnError, Options, REJECTED, SourceSettings, Timestamp, TopologyBuilder};
+use squall::{EventTime, LATE, OnError, OnLate, Options, REJECTED, SourceSettings, Timestamp, TopologyBuilder};
 
 use super::memory::*;
 use crate::common::*;
 
 fn event_time() -> EventTime {
-    EventTime::new("at", Duration::from_secs(5))
+    EventTime::new("at", Duration::from_secs(5)).on_late(OnLate::Divert)
 }
 
 /// Returns a topology whose source has `tasks` tasks, and a log of the watermarks behind it. The receiver panics on a
@@ -37,6 +37,20 @@ fn watching(topic: &Topic, time: EventTime, tasks: u32) -> (TopologyBuilder, Arc
 
 fn last(marks: &Log<Timestamp>) -> Timestamp {
     marks.all().pop().unwrap_or(Timestamp::MIN)
+}
+
+#[test]
+fn by_default_a_late_row_flows_on_unless_the_late_stream_is_read() {
+    for (is_read, expected) in [(false, vec![1, 100]), (true, vec![100])] {
+        let (topic, table) = (Topic::of([row(100), row(1)]), Table::default());
+        let settings = SourceSettings::default().event_time(EventTime::new("at", Duration::ZERO));
+        let mut topology = copying(&topic, settings, &table);
+        if is_read {
+            topology.sink("late", OnError::Fail, Table::default().sink()).global(("in", LATE));
+        }
+        complete_topology(topology, CompleteOptions::new()).unwrap();
+        assert_eq!(table.sorted(), expected);
+    }
 }
 
 #[test]

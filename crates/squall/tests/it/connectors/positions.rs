@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use squall::store::{Bytes, Cell, DirectoryStore, MemoryStore, Store, StoreError, StoreFuture, Swap};
-use squall::{EventTime, Outcome, RunError, Runner, Slot, SourceSettings, TopologyBuilder};
+use squall::{EventTime, OnLate, Outcome, RunError, Runner, Slot, SourceSettings, TopologyBuilder};
 
 use super::memory::*;
 use crate::common::*;
@@ -50,7 +50,7 @@ fn run_in(directory: &Path, topology: TopologyBuilder) -> Result<Outcome, RunErr
 fn a_run_with_other_tasks_resumes_with_the_saved_positions_and_event_times() {
     let (directory, topic, table) =
         (tempfile::tempdir().unwrap(), Topic::bounded([0..500, 500..900]), Table::default());
-    let settings = SourceSettings::default().event_time(EventTime::new("at", Duration::ZERO));
+    let settings = SourceSettings::default().event_time(EventTime::new("at", Duration::ZERO).on_late(OnLate::Divert));
     assert!(run_in(directory.path(), copying(&topic, settings.clone(), &table)).unwrap().is_success());
     topic.append(1, [row(7), row(900)]);
     let mut topology = copying(&topic, settings, &table);
@@ -63,7 +63,8 @@ fn a_run_with_other_tasks_resumes_with_the_saved_positions_and_event_times() {
 #[tokio::test(start_paused = true)]
 async fn event_time_that_followed_the_clock_does_not_go_back_in_a_restart() {
     let (store, topic, table) = (Arc::new(Unreliable::default()), Topic::live([100..101, 0..0]), Table::default());
-    let settings = SourceSettings::default().event_time(EventTime::new("at", Duration::from_secs(5)));
+    let settings =
+        SourceSettings::default().event_time(EventTime::new("at", Duration::from_secs(5)).on_late(OnLate::Divert));
     let slot = store.start(copying(&topic, settings.clone(), &table)).await;
     pass_seconds(90).await;
     drain(slot).await;
