@@ -70,7 +70,7 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
     fn is_replayable(&self) -> bool;
 
     /// Returns `true` if the source relies on its server to send unacknowledged records again, instead of returning to
-    /// a position. Records can then be repeated even with checkpoints.
+    /// a position. Records can then be repeated even with checkpoints, unless it [skips them](SourceFacts::skips_repeats).
     fn is_acked(&self) -> bool {
         false
     }

@@ -132,6 +132,9 @@ pub struct SourceFacts {
     pub pattern: Option<String>,
     /// The earlier records that it can get again.
     pub history: History,
+    /// Whether its checkpoints list the unacknowledged records, so that it skips them if they arrive again. Its tasks
+    /// share these lists only when they restore a checkpoint.
+    pub skips_repeats: bool,
     /// The place at which it keeps its progress.
     pub position: Position,
     /// The first record that it reads without a position.
@@ -162,6 +165,7 @@ impl SourceFacts {
             target: None,
             pattern: None,
             history,
+            skips_repeats: false,
             position: Position::Own,
             start: Start::Earliest,
             replay: Replay::Never,

@@ -49,9 +49,7 @@ impl Pipeline {
         } else {
             "rows can be written twice after a crash"
         };
-        let is_acked = |it: &&Component| matches!(&it.kind, Kind::Source { connector, .. } if connector.is_acked());
-        if let Some(source) = self.upstream(sink).find(is_acked) {
-            let reason = format!("`{}` receives unacknowledged messages again after a failure", source.id);
+        if let Some(reason) = self.upstream(sink).find_map(|it| self.cause_of_repeats(it)) {
             return Some(Guarantee { level: "at least once", reasons: vec![repeats.to_owned(), reason] });
         }
         let (level, reasons) = match connector.commits() {
@@ -63,6 +61,36 @@ impl Pipeline {
             Commits::Immediately(reason) => ("at least once", vec![repeats, reason]),
         };
         Some(Guarantee { level, reasons: reasons.into_iter().map(str::to_owned).collect() })
+    }
+
+    /// Returns the reason for which a source can give a record twice even with checkpoints.
+    fn cause_of_repeats(&self, source: &Component) -> Option<String> {
+        let Kind::Source { connector, .. } = &source.kind else { return None };
+        let id = &source.id;
+
+        if !connector.is_acked() {
+            None
+        } else if !connector.facts().skips_repeats {
+            Some(format!("`{id}` receives unacknowledged messages again after a failure"))
+        } else if self.asks_for_several_tasks(source) {
+            Some(format!(
+                "after an outage of its server, two tasks of `{id}` can receive one message; set `parallelism = 1` on it"
+            ))
+        } else {
+            None
+        }
+    }
+
+    /// Returns `true` for a source that has one task by default, because that makes it exactly once.
+    pub(crate) fn prefers_one_task(&self, source: &Component) -> bool {
+        let skips_repeats = source.source_facts().is_some_and(|facts| facts.skips_repeats);
+        skips_repeats && self.has_checkpoints() && !self.asks_for_several_tasks(source)
+    }
+
+    fn asks_for_several_tasks(&self, component: &Component) -> bool {
+        let tasks = component.common.tasks.or(component.common.parallelism).or(self.top.parallelism);
+        let range = self.root.get("scaling").and_then(|scaling| scaling.get("ranges")?.get(&component.id));
+        !component.is_single_task() && (tasks > Some(1) || range.is_some())
     }
 
     /// Returns `true` if a process that is cut off from the masters does not write to `sink` beside its successor.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use squall::{Column, DataType, OnError, RecordBatch, Timestamp, Value};
 use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions, SourceOptions};
 
+use super::counted::Span;
 use crate::chunk::{self, Keys, MAX_MESSAGES, Message};
 use crate::connector::{OptionError, field_names, first_error};
 
@@ -70,6 +71,8 @@ pub(crate) struct Chunk {
     /// The origin of each message is the place of its name in `names`.
     messages: chunk::Chunk<Range<usize>>,
     names: String,
+    /// The IDs of each message, if the broker has any.
+    pub(super) spans: Vec<Option<Span>>,
     /// Whether the times of the next messages are those at which the server stored them.
     pub(crate) has_append_times: bool,
 }
@@ -81,7 +84,13 @@ impl Chunk {
     pub(crate) const BYTES: usize = 512 << 10;
 
     pub(super) fn new(layout: Arc<Layout>) -> Self {
-        Self { layout, messages: chunk::Chunk::default(), names: String::new(), has_append_times: false }
+        Self {
+            layout,
+            messages: chunk::Chunk::default(),
+            names: String::new(),
+            spans: Vec::new(),
+            has_append_times: false,
+        }
     }
 
     /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
@@ -93,6 +102,20 @@ impl Chunk {
     #[cfg(feature = "redis")]
     pub(crate) fn reject(&mut self, payload: &[u8], name: &str, reason: &'static str) {
         self.add(payload, name, Timestamp::MIN, Some(reason));
+    }
+
+    /// Records the IDs that the last message stands for: its own, and lower ones that are in this chunk or that the
+    /// source can never receive.
+    #[cfg(any(feature = "nats", feature = "redis"))]
+    pub(crate) fn identify(&mut self, span: Span) {
+        self.spans.resize(self.messages.messages().len() - 1, None);
+        self.spans.push(Some(span));
+    }
+
+    /// Returns `true` if the chunk has the message with this ID.
+    #[cfg(feature = "nats")]
+    pub(crate) fn contains(&self, id: super::MessageId) -> bool {
+        self.spans.iter().flatten().any(|span| span.contains(id))
     }
 
     fn add(&mut self, payload: &[u8], name: &str, time: Timestamp, invalid: Option<&'static str>) {
@@ -117,6 +140,11 @@ impl Chunk {
         self.messages.messages().is_empty()
     }
 
+    /// Returns `true` if the chunk has messages, but is far from full.
+    pub(super) fn is_small(&self) -> bool {
+        !self.is_empty() && self.messages.messages().len() < Self::MESSAGES / 8 && self.bytes() < Self::BYTES / 8
+    }
+
     #[cfg(any(feature = "mqtt", feature = "nats"))]
     pub(crate) fn is_full(&self) -> bool {
         self.messages.is_full(Self::BYTES)
@@ -137,8 +165,17 @@ impl Chunk {
         self.messages.decoder(&self.layout.decoder, task as u64)
     }
 
-    pub(super) fn decode(self, mut decoder: Decoder) -> RecordBatch {
+    /// Returns the records, and the [steps](super::position::Steps::spans) through them.
+    pub(super) fn decode(self, mut decoder: Decoder) -> (RecordBatch, Vec<(usize, Span)>) {
         let name = |index: usize| self.names[self.messages.messages()[index].origin.clone()].to_owned();
-        self.messages.decode(&mut decoder, Keys::default(), name, |_, _| {})
+
+        let mut spans = self.spans.iter();
+        let mut steps = Vec::with_capacity(self.spans.len());
+        let batch = self.messages.decode(&mut decoder, Keys::default(), name, |_, records| {
+            if let Some(Some(span)) = spans.next() {
+                steps.push((records, *span));
+            }
+        });
+        (batch, steps)
     }
 }

@@ -3,13 +3,17 @@
 //! A source implements [`Session`] and a sink implements [`Publisher`]. This module adds decoding, acknowledgements,
 //! back-pressure, reconnection and health reports.
 
+mod counted;
 mod message;
 mod messages;
+mod position;
 mod reader;
 mod sink;
 mod source;
 mod watch;
 
+#[cfg(any(feature = "nats", feature = "redis"))]
+pub(crate) use counted::{MessageId, Span};
 #[cfg(feature = "redis")]
 pub(crate) use message::find_columns;
 pub(crate) use message::{Destination, Payload};

@@ -2,7 +2,8 @@
 //!
 //! Reading and acknowledging run concurrently, so acknowledgements flow during back-pressure. A position has the serial
 //! number of a chunk, which means nothing to the broker. The receipts of a failed connection are dropped, because MQTT
-//! reuses them for other messages. The broker then delivers those messages again.
+//! reuses them for other messages. The broker then delivers those messages again, and a task skips those that it has
+//! [counted](super::counted).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use squall::metrics::Gauge;
 use squall::{Clock, HealthReporter, Logger, RecordBatch};
@@ -23,7 +24,9 @@ use squall_types::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::counted::{Counted, MessageId};
 use super::messages::Layout;
+use super::position::{Position, Steps};
 use super::{Chunk, Watch};
 use crate::OnLoss;
 use crate::loss::Losses;
@@ -39,6 +42,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// A task stops reading at this many unacknowledged messages. With checkpoints, the runtime does not limit them.
 const MAX_UNACKED: usize = 1 << 18;
+/// The pause after a small chunk, for each span of IDs in its position.
+const PAUSE_PER_SPAN: Duration = Duration::from_micros(2);
+/// A shorter pause is left out.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// A session that ends sooner may have been taken by another client. It exceeds that client's backoff.
 const TAKEN_WITHIN: Duration = Duration::from_secs(10);
@@ -61,6 +69,12 @@ pub(crate) trait Session: Sized + 'static {
     fn server(options: &Self::Options) -> String;
 
     fn on_loss(options: &Self::Options) -> OnLoss;
+
+    /// Names the consumer or group, if the session [identifies](Chunk::identify) its messages. With checkpoints, it must
+    /// then skip the repeats that the task [has counted](Task::has_counted).
+    fn id_scope(_: &Self::Options) -> Option<String> {
+        None
+    }
 
     async fn connect(options: &Self::Options, task: &Task) -> Result<Self, Fault>;
 
@@ -97,36 +111,6 @@ pub(crate) struct Backlog {
     pub unacked: u64,
 }
 
-/// The saved position of a task.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Stored")]
-pub(super) struct Position {
-    /// The serial number of a chunk.
-    pub chunk: u64,
-    /// See [`Task::cursor`].
-    pub cursor: Json,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Stored {
-    /// Release 0.2.0 saved only the serial number.
-    Chunk(u64),
-    Position {
-        chunk: u64,
-        cursor: Json,
-    },
-}
-
-impl From<Stored> for Position {
-    fn from(stored: Stored) -> Self {
-        match stored {
-            Stored::Chunk(chunk) => Self { chunk, cursor: Json::Null },
-            Stored::Position { chunk, cursor } => Self { chunk, cursor },
-        }
-    }
-}
-
 /// The task to which a session belongs.
 #[cfg_attr(
     not(all(feature = "mqtt", feature = "nats", feature = "redis")),
@@ -145,6 +129,10 @@ pub(crate) struct Task {
     pub(super) cursor: Mutex<Json>,
     /// See [`Task::saved_cursors`].
     pub(super) saved: Mutex<Option<Vec<Json>>>,
+    /// The messages that have been passed to the runtime. `None` unless the task skips repeats.
+    pub(super) counted: Mutex<Option<Counted>>,
+    /// See [`Task::confirm_acks_before`].
+    pub(super) confirmed: Mutex<Option<MessageId>>,
     pub clock: Clock,
     pub logger: Logger,
     pub health: HealthReporter,
@@ -153,7 +141,38 @@ pub(crate) struct Task {
     pub watch: Watch,
 }
 
+#[cfg(any(feature = "nats", feature = "redis"))]
 impl Task {
+    /// Returns `true` if this task, or any task before the restored checkpoint, has passed a message to the runtime.
+    /// The session must then return only its receipt.
+    pub(crate) fn has_counted(&self, id: MessageId) -> bool {
+        self.counted.lock().as_ref().is_some_and(|counted| counted.ids.contains(id))
+    }
+
+    /// Records that the broker will deliver no message before `end` again.
+    ///
+    /// This takes effect with the next read, because the current one may already have such a delivery.
+    pub(crate) fn confirm_acks_before(&self, end: MessageId) {
+        *self.confirmed.lock() = Some(end);
+    }
+
+    /// Forgets the counted messages, because other messages may now have their IDs.
+    pub(crate) fn forget_counted(&self) {
+        *self.confirmed.lock() = None;
+        if let Some(counted) = &mut *self.counted.lock() {
+            counted.ids = Default::default();
+        }
+    }
+}
+
+impl Task {
+    fn forget_confirmed(&self) {
+        let confirmed = self.confirmed.lock().take();
+        if let Some((counted, end)) = self.counted.lock().as_mut().zip(confirmed) {
+            counted.ids.remove_before(end);
+        }
+    }
+
     fn stored_cursor(&self) -> MutexGuard<'_, Json> {
         self.cursor.lock()
     }
@@ -232,7 +251,7 @@ pub(super) struct Control {
 /// A report from the thread to its task.
 pub(super) enum Event {
     /// Records, the position after them, and their share of [`Shared::queued`].
-    Records(RecordBatch, Position, u64),
+    Records(RecordBatch, Box<Position>, u64),
     CaughtUp,
 }
 
@@ -294,7 +313,7 @@ pub(super) struct Reader<S: Session> {
     pub shared: Arc<Shared>,
     pub jobs: Jobs<Event>,
     pub control: watch::Receiver<Control>,
-    /// The position of the last chunk.
+    /// The number and the cursor of the last chunk.
     pub position: RefCell<Position>,
     /// The position of the last chunk with messages that this run has passed to the task, or 0.
     pub last_messages: Cell<u64>,
@@ -418,6 +437,8 @@ impl<S: Session> Reader<S> {
             }
             // A broker stops sending at its limit of unacknowledged messages, so silence proves nothing before.
             let all_acked = unacked.borrow().count == 0;
+            self.shared.task.forget_confirmed();
+
             let mut chunk = Chunk::new(self.layout.clone());
             let receipts = session.read(&self.shared.task, &mut chunk).await?;
             if std::mem::take(&mut must_clear) {
@@ -426,23 +447,65 @@ impl<S: Session> Reader<S> {
             let (cursor, is_quiet) =
                 (self.shared.task.stored_cursor().clone(), chunk.is_empty() && receipts.is_empty());
             if !is_quiet || cursor != self.position.borrow().cursor {
-                let position = Position { chunk: self.position.borrow().chunk + 1, cursor };
-                self.position.replace(position.clone());
+                let number = self.position.borrow().chunk + 1;
                 let count = receipts.len() as u64;
-                unacked.borrow_mut().push(position.chunk, receipts);
-                let chunk = self.prepared(chunk).await?;
-                self.shared.queued.fetch_add(count, Relaxed);
-                if count > 0 {
-                    self.last_messages.set(position.chunk);
+                unacked.borrow_mut().push(number, receipts);
+
+                let is_small = chunk.is_small();
+                self.submit(self.prepared(chunk).await?, cursor, count);
+                if is_small {
+                    self.let_messages_gather().await;
                 }
-                let decoder = chunk.decoder(self.shared.task.index);
-                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position, count));
             }
             if is_quiet && all_acked && self.shared.is_drained.load(Relaxed) {
                 self.jobs.send(Event::CaughtUp);
             }
             // A session whose messages are all buffered does not wait, and would starve the acknowledgements.
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Passes a chunk with `count` receipts to the task.
+    ///
+    /// Its messages count from here on. Until now, a failure of the session could still have dropped them.
+    fn submit(&self, chunk: Chunk, cursor: Json, count: u64) {
+        let task = &self.shared.task;
+        let mut counted = task.counted.lock();
+        let counted_before = counted.clone();
+        if let Some(counted) = &mut *counted {
+            for span in chunk.spans.iter().flatten() {
+                counted.ids.insert(*span);
+            }
+        }
+
+        let number = self.position.borrow().chunk + 1;
+        let before = self.position.replace(Position { chunk: number, cursor: cursor.clone(), ..Position::default() });
+        let start = counted_before.map(|counted| Position { counted: Some(counted), ..before });
+        let mut position = Position { chunk: number, cursor, counted: counted.clone(), steps: None };
+        drop(counted);
+
+        self.shared.queued.fetch_add(count, Relaxed);
+        if count > 0 {
+            self.last_messages.set(number);
+        }
+
+        let decoder = chunk.decoder(task.index);
+        self.jobs.submit(chunk.bytes(), move || {
+            let (batch, spans) = chunk.decode(decoder);
+            position.steps = start.map(|start| Arc::new(Steps { start, spans }));
+            Event::Records(batch, Box::new(position), count)
+        });
+    }
+
+    /// Pauses in proportion to the size of a position.
+    ///
+    /// Each chunk can add a span, and copies all of them. A trickle of messages between distant checkpoints would
+    /// otherwise take quadratic time.
+    async fn let_messages_gather(&self) {
+        let spans = self.shared.task.counted.lock().as_ref().map_or(0, |counted| counted.ids.spans().len());
+        let pause = PAUSE_PER_SPAN.saturating_mul(spans.try_into().unwrap_or(u32::MAX));
+        if pause >= MIN_PAUSE {
+            sleep(pause.min(MAX_PAUSE)).await;
         }
     }
 
@@ -516,14 +579,6 @@ impl<S: Session> Reader<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn both_stored_forms_of_a_position_are_read() {
-        let position = |json| serde_json::from_str::<Position>(json).unwrap();
-        assert_eq!(position("7"), Position { chunk: 7, cursor: Json::Null });
-        let json = r#"{"chunk":7,"cursor":{"name":"a"}}"#;
-        assert_eq!(serde_json::to_string(&position(json)).unwrap(), json);
-    }
 
     #[test]
     fn only_a_session_that_is_lost_again_at_once_and_without_a_commit_is_yielded() {

@@ -8,15 +8,17 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 use squall::{
-    Discovery, Next, ProblemKind, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
-    SpoutDeclarer, TopologyBuilder,
+    Discovery, Next, ProblemKind, RecordBatch, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle,
+    SpoutContext, SpoutDeclarer, TopologyBuilder,
 };
 use squall_formats::Pushdown;
 use squall_formats::pool::{self, Jobs, Results};
 use tokio::sync::watch;
 
+use super::counted::Counted;
 use super::messages::Layout;
-use super::reader::{Control, Event, Position, Reader, Shared};
+use super::position::Position;
+use super::reader::{Control, Event, Reader, Shared};
 use super::{Columns, Session, Task, Watch};
 use crate::connector::OptionError;
 use crate::loss::Losses;
@@ -109,6 +111,7 @@ impl<S: Session> Source for BrokerSource<S> {
         let waker = context.waker();
         let (jobs, events) = pool::ordered(pool::budget(splits), move || waker.wake())?;
         let new_watch = || Watch::new(S::server(&self.options), context.health());
+        let id_scope = S::id_scope(&self.options).filter(|_| context.has_checkpoints());
         let task = Task {
             index: context.task_index(),
             tasks: splits,
@@ -118,6 +121,8 @@ impl<S: Session> Source for BrokerSource<S> {
             has_connected: false.into(),
             cursor: Default::default(),
             saved: Default::default(),
+            counted: id_scope.map(Counted::new).into(),
+            confirmed: Default::default(),
             clock: context.clock(),
             logger: context.logger(),
             health: context.health(),
@@ -142,7 +147,9 @@ impl<S: Session> Source for BrokerSource<S> {
     }
 
     fn needs_saved_positions(&self) -> bool {
-        S::NEEDS_SAVED_CURSORS
+        // The broker can repeat a message to any task, so each needs the counted messages of all.
+        let skips_repeats = self.open.as_ref().is_some_and(|open| open.shared.task.counted.lock().is_some());
+        S::NEEDS_SAVED_CURSORS || skips_repeats
     }
 
     fn saved_positions(&mut self, positions: Vec<(String, Position)>, _: bool) {
@@ -151,6 +158,10 @@ impl<S: Session> Source for BrokerSource<S> {
         for (id, position) in positions {
             let Some(Ok(index)) = id.strip_prefix(SPLIT_PREFIX).map(str::parse) else { continue };
             put(&mut open.saved, index, position.cursor);
+
+            if let Some((own, saved)) = open.shared.task.counted.lock().as_mut().zip(position.counted) {
+                own.inherit(&saved);
+            }
         }
     }
 
@@ -176,11 +187,20 @@ impl<S: Session> Source for BrokerSource<S> {
         task.set_cursor(&from.cursor);
         *task.stored_saved_cursors() = Some(std::mem::take(&mut open.saved));
 
+        let jobs = open.jobs.take().ok_or("cannot start the source's reader; restart the task")?;
+
+        // The next checkpoint lacks the positions of tasks that a rescale has removed, so this one must replace them.
+        let counted = task.counted.lock().clone().filter(|counted| !counted.ids.spans().is_empty());
+        if counted.is_some() && counted != from.counted {
+            let position = Box::new(Position { counted, ..from.clone() });
+            jobs.send(Event::Records(RecordBatch::new(self.layout.fields.len()), position, 0));
+        }
+
         let reader = Reader::<S> {
             options: self.options.clone(),
             layout: self.layout.clone(),
             shared: open.shared.clone(),
-            jobs: open.jobs.take().ok_or("cannot start the source's reader; restart the task")?,
+            jobs,
             control: open.control.subscribe(),
             position: RefCell::new(from),
             last_messages: Cell::new(0),
@@ -212,7 +232,7 @@ impl<S: Session> Source for BrokerSource<S> {
                     open.shared.queued.fetch_sub(count, Relaxed);
                     open.records += batch.records();
                     open.caught_up = open.caught_up.filter(|_| batch.records() == 0);
-                    out.batch(split, position, batch);
+                    out.batch(split, *position, batch);
                 }
                 Event::CaughtUp => {
                     open.caught_up = Some(Instant::now());
@@ -236,6 +256,10 @@ impl<S: Session> Source for BrokerSource<S> {
         if let Some(open) = &self.open {
             open.control.send_modify(|control| control.committed = upto.chunk);
         }
+    }
+
+    fn position_in_batch(&self, _: SplitHandle, end: &Position, records: usize) -> Option<Position> {
+        end.inside(records)
     }
 
     fn close(&mut self) {

@@ -1,5 +1,7 @@
 //! Parses the reply subject of a JetStream message.
 
+use crate::broker::{MessageId, Span};
+
 /// One delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Delivery {
@@ -22,11 +24,43 @@ impl Delivery {
 
         Some(Self { is_repeat: next()? > 1, sequence: next()?, number: next()?, stored_at: next()? })
     }
+
+    pub(super) fn id(self) -> MessageId {
+        MessageId(self.sequence.into())
+    }
+
+    /// Returns the sequences that this delivery stands for, given the task's `previous` one.
+    ///
+    /// A consumer makes first deliveries in order. If two follow each other, its filter excludes the messages between.
+    pub(super) fn span(self, previous: Option<Self>) -> Span {
+        let is_adjacent = |previous: &Self| {
+            !previous.is_repeat
+                && !self.is_repeat
+                && previous.number + 1 == self.number
+                && previous.sequence < self.sequence
+        };
+        let first = previous.filter(is_adjacent).map_or(self.sequence, |previous| previous.sequence + 1);
+        Span { first: MessageId(first.into()), last: self.id() }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_consecutive_first_deliveries_cover_the_sequences_between_them() {
+        let delivery = |is_repeat, sequence, number| Delivery { is_repeat, sequence, number, stored_at: 0 };
+        for (previous, next, first) in [
+            (delivery(false, 10, 1), delivery(false, 20, 2), 11),
+            (delivery(false, 10, 1), delivery(false, 20, 3), 20),
+            (delivery(true, 10, 1), delivery(false, 20, 2), 20),
+            (delivery(false, 10, 1), delivery(true, 20, 2), 20),
+            (delivery(false, 30, 1), delivery(false, 20, 2), 20),
+        ] {
+            assert_eq!(next.span(Some(previous)), Span { first: MessageId(first), last: MessageId(20) });
+        }
+    }
 
     #[test]
     fn both_forms_of_a_reply_subject_are_parsed() {

@@ -12,6 +12,7 @@ pub(super) fn source(options: &NatsSourceOptions) -> SourceFacts {
         target: Some(Target::new(format!("{stream} {consumer}"))),
         position: Position::OnServer { option: "consumer", name: consumer },
         start: crate::start::fact(options.start_at, options.start == Some(Start::Latest)),
+        skips_repeats: true,
         ..SourceFacts::new(History::Acked)
     }
 }

@@ -28,7 +28,7 @@ use super::retention::{Limits, Lost, Observation, Progress, Repeats, StreamState
 use super::unacked::{Acks, Settled, Unacked};
 use super::{NatsSourceOptions, Start};
 use crate::OnLoss;
-use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
+use crate::broker::{Backlog, Chunk, IDLE, MessageId, Session, Task};
 use crate::outage::Fault;
 
 const DEFAULT_ACK_WAIT: Duration = Duration::from_secs(10);
@@ -76,6 +76,7 @@ pub(super) struct Puller {
     /// `None` until the first check.
     unacked: RefCell<Option<Unacked>>,
     repeats: RefCell<Repeats>,
+    last_delivery: Cell<Option<Delivery>>,
     last_acked: Cell<Option<Subject>>,
     /// Whether the session has skipped a loss.
     has_lost: Cell<bool>,
@@ -182,6 +183,11 @@ fn progress_of(info: &Info) -> Progress {
 /// Returns `true` if only this task acknowledges messages, and only once a position after them is durable.
 const fn saves_before_acks(task: &Task) -> bool {
     task.has_checkpoints && task.tasks == 1
+}
+
+/// Returns `STREAM.CONSUMER`.
+fn full_name(options: &NatsSourceOptions) -> String {
+    format!("{}.{}", options.stream.as_deref().unwrap_or_default(), options.consumer.as_deref().unwrap_or_default())
 }
 
 fn replaced(name: &str) -> String {
@@ -328,6 +334,7 @@ impl Puller {
         let newest = known.as_ref().and_then(|known| known.newest);
         if known.take_if(|known| !observation.consumer.continues(known.progress, known.created == created)).is_some() {
             task.lose(&replaced(&self.name), 0)?;
+            task.forget_counted();
             self.unacked.replace(None);
         }
 
@@ -473,6 +480,7 @@ impl Puller {
         };
         let (mut messages, mut replies, count) = (self.messages.lock().await, Vec::new(), request.batch);
         let mut newest = None;
+        let newest_before = self.cursor(task).and_then(|cursor| cursor.newest);
         chunk.has_append_times = true;
         if let Some(unacked) = &mut *self.unacked.borrow_mut() {
             unacked.begin_pull();
@@ -491,11 +499,23 @@ impl Puller {
                         self.receive(delivery);
                     }
 
+                    let previous = self.last_delivery.replace(delivery);
+                    replies.push(reply);
+
+                    // A server that crashes can forget a delivery, and then does not mark the next one as a repeat.
+                    let may_repeat = |it: &Delivery| it.is_repeat || Some(it.stored_at) <= newest_before;
+                    let repeated = delivery.filter(may_repeat).map(Delivery::id);
+                    if repeated.is_some_and(|id| task.has_counted(id) || chunk.contains(id)) {
+                        continue;
+                    }
+
                     let nanos = delivery.map(|delivery| delivery.stored_at);
                     let time = nanos.map(|nanos| Timestamp::from_micros((nanos / 1_000).cast_signed()));
                     chunk.push(&payload, &subject, time.unwrap_or_else(|| task.clock.now()));
+                    if let Some(delivery) = delivery {
+                        chunk.identify(delivery.span(previous));
+                    }
                     newest = newest.max(nanos);
-                    replies.push(reply);
                 }
                 Message { status, description, .. } => {
                     check_status(status.unwrap_or(StatusCode::OK), &description.unwrap_or_default())?;
@@ -534,12 +554,16 @@ impl Session for Puller {
         options.on_loss
     }
 
+    fn id_scope(options: &NatsSourceOptions) -> Option<String> {
+        Some(full_name(options))
+    }
+
     async fn connect(options: &NatsSourceOptions, task: &Task) -> Result<Self, Fault> {
         let link = Link::connect(&options.client).await?;
         let mut context = jetstream::new(link.client.clone());
         context.set_timeout(REQUEST_TIMEOUT);
         let stream = options.stream.as_deref().unwrap_or_default();
-        let name = format!("{stream}.{}", options.consumer.as_deref().unwrap_or_default());
+        let name = full_name(options);
         let stream = context.get_stream_no_info(stream).await.map_err(failed)?;
         // The client's types leave out `filter_subjects`.
         let request = async {
@@ -552,6 +576,7 @@ impl Session for Puller {
         let deleted = task.cursor::<Cursor>().filter(|it| is_missing && it.name == name);
         if deleted.is_some() {
             task.lose(&replaced(&name), 0)?;
+            task.forget_counted();
         }
         let policy = deliver_policy(options, deleted.as_ref())?;
         let before = if is_missing { stream_info(&link, &stream).await? } else { None };
@@ -593,6 +618,7 @@ impl Session for Puller {
             owners,
             unacked: RefCell::default(),
             repeats: RefCell::default(),
+            last_delivery: Cell::default(),
             last_acked: Cell::default(),
             has_lost: Cell::default(),
             note: Cell::default(),
@@ -623,6 +649,7 @@ impl Session for Puller {
         }
 
         let Snapshot { acks, .. } = Box::pin(self.check_losses(task)).await?;
+        task.confirm_acks_before(MessageId(u128::from(acks.floor) + 1));
         Ok(Backlog { unread: acks.consumer.pending, unacked: acks.unacked })
     }
 

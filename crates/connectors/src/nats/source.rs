@@ -187,7 +187,7 @@ impl SourceConnector for NatsSourceOptions {
         self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let (options, columns, single) = (self.clone(), &self.columns(), self.is_single_task());
         if self.stream.is_some() {
-            add_source::<Puller>(topology, id, settings.rewind(Rewind::Acked), options, columns, pushdown, single)
+            add_source::<Puller>(topology, id, settings.rewind(Rewind::Replayable), options, columns, pushdown, single)
         } else {
             add_source::<Subscriber>(topology, id, settings.rewind(Rewind::Never), options, columns, pushdown, single)
         }

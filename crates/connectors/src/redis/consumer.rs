@@ -24,7 +24,7 @@ use super::marks::{self, Mark};
 use super::trimming::{EntryId, Group, Loss, Observation, Progress};
 use super::{RedisSourceOptions, Start, failed, owners};
 use crate::OnLoss;
-use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
+use crate::broker::{Backlog, Chunk, IDLE, MessageId, Session, Span, Task};
 use crate::outage::Fault;
 
 const DEFAULT_CLAIM_AFTER: Duration = Duration::from_secs(10);
@@ -42,6 +42,15 @@ const BEGINNING: &str = "0-0";
 
 /// An entry's ID and fields. The fields are nil if the entry was deleted while it was pending.
 type Entry = (String, Value);
+
+/// The place from which the entries of a read come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// They were delivered before, and have not been acknowledged.
+    Pending,
+    /// They are consecutive entries that the group had not read.
+    New,
+}
 
 /// The group as the task last saw it.
 #[derive(Serialize, Deserialize)]
@@ -200,6 +209,7 @@ async fn create_group(
         task.lose(&format!("the stream `{key}` or its group `{group}` was deleted, so unread entries may be lost"), 0)?;
 
         // The IDs of a new stream can start again.
+        task.forget_counted();
         start = if stream.generated >= cursor.newest { cursor.newest } else { EntryId::default() };
         cursor.progress = None;
         cursor.newest = start;
@@ -254,8 +264,20 @@ impl Consumer {
                 (format!("an unknown number of entries may have been removed from `{stream}` before they were read"), 1)
             }
             Loss::Replaced => (format!("the stream `{stream}` was replaced, or has lost its end"), 0),
+            Loss::RolledBack => {
+                let cause = format!(
+                    "the stream `{stream}` and its group have returned to an earlier state, so entries may be lost or \
+                     repeated"
+                );
+                (cause, 1)
+            }
         };
-        task.lose(&cause, count)
+        task.lose(&cause, count)?;
+
+        if matches!(loss, Loss::Replaced | Loss::RolledBack) {
+            task.forget_counted();
+        }
+        Ok(())
     }
 
     /// Looks for a loss without moving the group. Also returns `true` if there are unread entries.
@@ -319,6 +341,13 @@ impl Consumer {
         let checked = marks::checked(&marks);
         if !has_position && let Some(progress) = checked {
             self.save(task, progress);
+        }
+
+        // A server that rolls back also ends the connection, so one check for each session is enough.
+        if let Some(before) = self.progress(task)
+            && info::observe(&self.reading, &self.options).await?.has_rolled_back(before, checked)
+        {
+            self.report(task, Loss::RolledBack)?;
         }
 
         let (progress, _) = self.check_group(task).await?;
@@ -477,7 +506,10 @@ impl Consumer {
         let mut answer = items(query(&self.reading, &claim).await?).into_iter().skip(1);
         let claimed = entries(answer.next().ok_or_else(unexpected)?)?;
 
-        let deleted = items(answer.next().ok_or_else(unexpected)?).len();
+        let deleted: Vec<String> =
+            answer.next().and_then(|ids| redis::from_redis_value(ids).ok()).ok_or_else(unexpected)?;
+        let is_counted = |id: &str| EntryId::parse(id).is_some_and(|id| task.has_counted(id.into()));
+        let deleted = deleted.iter().filter(|id| !is_counted(id)).count();
         if deleted > 0 && self.options.on_loss == OnLoss::Fail {
             // The mark makes the next run find the same loss.
             warn_unless_kept(task, marks::set(&self.reading, &self.options, &Mark::Trimmed.name(self.task)).await);
@@ -486,19 +518,19 @@ impl Consumer {
         Ok(Some(self.without_unread(task, claimed)))
     }
 
-    async fn next_entries(&self, task: &Task) -> Result<Vec<Entry>, Fault> {
+    async fn next_entries(&self, task: &Task) -> Result<(Vec<Entry>, Origin), Fault> {
         if let Some(after) = self.recovered.take() {
             let entries = entries_of_read(query(&self.reading, &self.read_group(&after)).await?)?;
             let entries = self.without_unread(task, entries);
             if let Some((last, _)) = entries.last() {
                 self.recovered.replace(Some(last.clone()));
-                return Ok(entries);
+                return Ok((entries, Origin::Pending));
             }
         }
         while self.claim_at.get() <= Instant::now() {
             match self.claim(task).await? {
                 Some(entries) if entries.is_empty() => {}
-                Some(entries) => return Ok(entries),
+                Some(entries) => return Ok((entries, Origin::Pending)),
                 None => self.claim_at.set(Instant::now() + CLAIM_INTERVAL),
             }
         }
@@ -508,7 +540,7 @@ impl Consumer {
             let (progress, has_unread) = self.check_group(task).await?;
             if !has_unread {
                 if !self.wait_for_entry(progress.delivered, deadline).await? {
-                    return Ok(Vec::new());
+                    return Ok((Vec::new(), Origin::New));
                 }
                 if turn(progress.delivered, task.tasks) != task.index {
                     sleep(HEAD_START).await;
@@ -517,7 +549,7 @@ impl Consumer {
 
             let entries = self.read_new(task, progress).await?;
             if !entries.is_empty() || deadline <= Instant::now() {
-                return Ok(entries);
+                return Ok((entries, Origin::New));
             }
         }
     }
@@ -567,6 +599,10 @@ impl Session for Consumer {
         options.on_loss
     }
 
+    fn id_scope(options: &RedisSourceOptions) -> Option<String> {
+        Some(serde_json::json!(Cursor::name(options)).to_string())
+    }
+
     async fn connect(options: &RedisSourceOptions, task: &Task) -> Result<Self, Fault> {
         let (reading, acking) = (options.client.connect().await?, options.client.connect().await?);
         create_group(&acking, options, task).await?;
@@ -592,18 +628,32 @@ impl Session for Consumer {
     }
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<String>, Fault> {
-        let entries = task.watch.answer(self.next_entries(task)).await?;
+        let (entries, origin) = task.watch.answer(self.next_entries(task)).await?;
         chunk.has_append_times = entries.iter().all(|(id, _)| EntryId::parse(id).is_some_and(EntryId::is_time));
-        let (mut buffer, mut deleted) = (Vec::new(), 0);
-        for (id, fields) in &entries {
+
+        let mut receipts = Vec::with_capacity(entries.len());
+        let mut buffer = Vec::new();
+        let mut deleted = 0;
+        let mut skipped_bytes = 0;
+        let mut first = None;
+        for (text, fields) in entries {
+            let id = MessageId::from(EntryId::parse(&text).ok_or_else(unexpected)?);
             match fields {
-                Value::Array(fields) => self.push(id, fields, &mut buffer, chunk),
+                _ if origin == Origin::Pending && task.has_counted(id) => skipped_bytes += entry_bytes(fields),
+                Value::Array(fields) => {
+                    self.push(&text, &fields, &mut buffer, chunk);
+                    // Other consumers can have entries between two pending ones.
+                    let first = if origin == Origin::New { *first.get_or_insert(id) } else { id };
+                    chunk.identify(Span { first, last: id });
+                }
                 _ => deleted += 1,
             }
+            receipts.push(text);
         }
+
         count_lost(task, deleted)?;
-        self.count.set(next_count(self.count.get(), entries.len() - deleted, chunk.bytes()));
-        Ok(entries.into_iter().map(|(id, _)| id).collect())
+        self.count.set(next_count(self.count.get(), receipts.len() - deleted, chunk.bytes() + skipped_bytes));
+        Ok(receipts)
     }
 
     async fn ack(&self, ids: &[String]) -> Result<(), Fault> {
@@ -621,6 +671,13 @@ impl Session for Consumer {
         // The progress must be older than the observation.
         let before = self.progress(task);
         let observation = info::observe(&self.acking, &self.options).await?;
+
+        // Entries that are delivered after the observation lie above both IDs.
+        if task.has_checkpoints {
+            let next = MessageId(MessageId::from(observation.group.delivered).0.saturating_add(1));
+            let pending = info::first_pending(&self.acking, &self.options).await?;
+            task.confirm_acks_before(pending.map_or(next, |pending| next.min(pending.into())));
+        }
 
         self.mark_checked(task).await?;
         Ok(Backlog { unread: observation.unread(before), unacked: observation.group.pending })

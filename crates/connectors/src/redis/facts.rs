@@ -9,6 +9,7 @@ pub(super) fn source(options: &RedisSourceOptions) -> SourceFacts {
         target: Some(target(&options.client, format!("{} {}", options.stream, options.group))),
         position: Position::OnServer { option: "group", name: options.group.clone() },
         start: crate::start::fact(options.start_at, options.start == Start::Latest),
+        skips_repeats: true,
         ..SourceFacts::new(History::Acked)
     }
 }

@@ -135,6 +135,18 @@ pub(super) async fn observe_read(
     Ok(ObservedRead { answer, before, after })
 }
 
+/// Returns the ID of the group's oldest unacknowledged entry, if there is one.
+pub(super) async fn first_pending(
+    connection: &MultiplexedConnection,
+    options: &RedisSourceOptions,
+) -> Result<Option<EntryId>, Fault> {
+    let mut list = cmd("XPENDING");
+    list.arg(&options.stream).arg(&options.group).arg("-").arg("+").arg(1);
+
+    let entries: Vec<Value> = list.query_async(&mut connection.clone()).await.map_err(failed)?;
+    entries.first().map(|entry| entry_id(entry).ok_or_else(unexpected)).transpose()
+}
+
 /// Returns the names of the group's consumers.
 pub(super) async fn consumers(
     connection: &MultiplexedConnection,

@@ -169,7 +169,7 @@ impl SourceConnector for RedisSourceOptions {
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let settings = settings.rewind(Rewind::Acked);
+        let settings = settings.rewind(Rewind::Replayable);
         add_source::<Consumer>(topology, id, settings, self.clone(), &self.columns(), pushdown, self.is_single_task())
     }
 }

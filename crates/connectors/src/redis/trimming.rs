@@ -10,6 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::head::Head;
+use crate::broker::MessageId;
 
 /// The ID of an entry: milliseconds and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,6 +30,12 @@ impl EntryId {
     /// Returns `true` if the ID is a time between the years 2001 and 2286. Producers may choose IDs such as counters.
     pub(super) fn is_time(self) -> bool {
         (10_u64.pow(12)..10_u64.pow(13)).contains(&self.0)
+    }
+}
+
+impl From<EntryId> for MessageId {
+    fn from(id: EntryId) -> Self {
+        Self(u128::from(id.0) << 64 | u128::from(id.1))
     }
 }
 
@@ -155,6 +162,8 @@ pub(super) enum Loss {
     /// Entries were removed, and nothing shows that the group had read them.
     Unknown,
     Replaced,
+    /// The server has returned to an earlier state of both the stream and the group.
+    RolledBack,
 }
 
 impl Observation {
@@ -206,6 +215,17 @@ impl Observation {
 
         let unmoved = Self { group: Group { delivered: before.delivered, ..self.group }, ..*self };
         unmoved.loss_ahead(Some(before), before.passed, head).is_some()
+    }
+
+    /// Returns `true` if the server has lost its latest writes since the group had the progress `before`. `checked` is
+    /// the progress in the task's mark.
+    ///
+    /// New entries can make such a stream as long as it was. It then looks like one whose group was moved back with
+    /// `XGROUP SETID`, except that this command leaves the mark ahead of the group.
+    pub(super) fn has_rolled_back(&self, before: Progress, checked: Option<Progress>) -> bool {
+        let delivered = self.group.delivered;
+        let is_moved_by_client = checked.is_some_and(|checked| checked.delivered > delivered);
+        delivered < before.delivered && !is_moved_by_client && !self.is_replacement(before)
     }
 
     fn is_replacement(&self, before: Progress) -> bool {
@@ -402,6 +422,18 @@ mod tests {
             ("longer", &[at(0, 100, 100, 100), longer, longer], &[Replaced]),
             ("without a count", &[at(0, 100, 50, None), longer], &[Replaced]),
         ]);
+    }
+
+    #[test]
+    fn a_group_that_goes_back_with_its_mark_has_rolled_back() {
+        let progress = |delivered| compare(at(0, 100, delivered, delivered), None).0;
+        let rolled_back = |now: Observation, mark: Option<u64>| now.has_rolled_back(progress(100), mark.map(progress));
+
+        assert!(rolled_back(at(0, 150, 40, 40), Some(40)));
+        assert!(rolled_back(at(0, 150, 40, 40), None));
+        assert!(!rolled_back(at(0, 150, 40, 40), Some(100)), "a client has moved the group");
+        assert!(!rolled_back(at(0, 150, 100, 100), Some(40)), "the mark is only old");
+        assert!(!rolled_back(at(0, 50, 40, 40), Some(40)), "the comparison reports a shorter stream");
     }
 
     #[test]

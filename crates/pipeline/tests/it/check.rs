@@ -1,5 +1,7 @@
 //! Errors, parameters and guarantees.
 
+mod exactly_once;
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use squall_pipeline::{InvalidFile, MAX_FILE_BYTES, Pipeline};

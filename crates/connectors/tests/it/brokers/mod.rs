@@ -10,6 +10,8 @@ mod nats_losses;
 pub mod redis;
 #[cfg(feature = "redis")]
 mod redis_losses;
+#[cfg(any(feature = "nats", feature = "redis"))]
+mod repeats;
 
 use std::collections::BTreeSet;
 use std::ops::Range;

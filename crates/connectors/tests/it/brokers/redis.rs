@@ -35,7 +35,7 @@ pub fn source(broker: &Broker, stream: &str) -> Value {
     connector(broker, json!({ "stream": stream, "group": "g", "payload_field": "json" }))
 }
 
-fn pending(broker: &Broker, stream: &str) -> usize {
+pub fn pending(broker: &Broker, stream: &str) -> usize {
     cli(broker, &format!("XPENDING {stream} g")).split(' ').next().unwrap().parse().unwrap()
 }
 

@@ -45,6 +45,39 @@ fn no_loss_is_reported_without_one() {
     );
 }
 
+#[test]
+fn a_stream_that_rolls_back_with_its_group_is_reported() {
+    let broker = &Broker::redis();
+    let mut job = strict(broker, "back", json!({}));
+    job.spec.checkpoints = true;
+    job.spec.durable = true;
+    let read = |job: &Job, ids: Range<i64>| {
+        add(broker, "back", ids.clone(), &[]);
+        wait_for_id(job, ids.end - 1);
+        job.wait_until("the acknowledgements", |_| cli(broker, "XPENDING back g").starts_with('0'));
+    };
+
+    job.start();
+    read(&job, 0..10);
+    cli(broker, "COPY back snapshot");
+    read(&job, 10..20);
+    job.stop();
+
+    // A client that moves the group back loses nothing.
+    cli(broker, &format!("XGROUP SETID back g {}", entry(14)));
+    job.start();
+    job.wait_until("the repeated rows", |job| job.rows().len() == 25);
+    job.stop();
+
+    // The entries 20 to 29 are never read, and later ones make the stream longer than it has ever been.
+    add(broker, "back", 20..30, &["RENAME snapshot back"]);
+    add(broker, "back", 30..60, &[]);
+    job.start();
+    fail_twice_then_skip(&mut job, "returned to an earlier state");
+    wait_for_id(&job, 59);
+    assert!(job.log().contains(REPORT), "{}", job.log());
+}
+
 /// Runs commands between a source's check and its next read of new entries.
 struct Trap {
     commands: String,

@@ -1,4 +1,4 @@
-//! The MQTT, NATS and Redis connectors as subjects. All of them deliver at least once.
+//! The MQTT, NATS and Redis connectors as subjects. Without checkpoints, all of them can repeat a record.
 
 use std::cell::{Ref, RefCell};
 
