@@ -52,7 +52,11 @@ fn compile(request: &Request) -> Result<Compiled, InvalidFile> {
         reset: &request.reset,
     };
     let workers: Vec<_> = request.workers.iter().map(|it| worker(&it.address, it.cpu_percent, &it.tags)).collect();
-    let output = submitted.compile(&workers, request.may_compact, request.salt)?;
+    let output = if request.predates_default {
+        submitted.compile_with_old_default(&workers, request.may_compact, request.salt)?
+    } else {
+        submitted.compile(&workers, request.may_compact, request.salt)?
+    };
 
     let mut compiled = Compiled {
         header: header(&output.deployment).encode_to_vec(),

@@ -260,7 +260,7 @@ impl Pipeline {
     pub fn has_checkpoints(&self) -> bool {
         match &self.checkpoints {
             Some(keys) => keys.enabled != Some(false),
-            None => self.components.iter().any(Component::is_stateful),
+            None => self.components.iter().any(Component::is_stateful) || self.can_commit_once(),
         }
     }
 

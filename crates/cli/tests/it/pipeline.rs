@@ -317,11 +317,11 @@ fn a_stateless_run_from_file_to_file_writes_each_row_once_across_a_kill() {
 }
 
 #[test]
-fn a_state_directory_keeps_the_mode_that_it_started_with() {
+fn a_state_directory_gets_checkpoints_without_repeating_rows() {
     let without = format!("{COPY}[checkpoints]\nenabled = false");
     let with_device = format!("{COPY}[sink.null]\ntype = 'file'\ninput = 'inverse'\npath = '/dev/null'");
     for (first, second, has_checkpoints) in
-        [(&*without, COPY, false), (&*with_device, COPY, false), (COPY, &*with_device, true)]
+        [(&*without, &*without, false), (&*without, COPY, true), (COPY, &*with_device, true)]
     {
         let folder = Folder::with(&[]);
         for (file, last) in [(first, 3), (second, 5)] {
@@ -375,7 +375,7 @@ fn check_and_schema_print_json() {
     let folder = Folder::with(&[("copy.toml", COPY), ("bad.toml", &COPY.replace("SELECT n", "SELECT m"))]);
     let outline: Value = serde_json::from_str(&folder.run("-o json check copy.toml", 0).0).unwrap();
     assert_eq!(outline["components"][1]["columns"][1], serde_json::json!({ "name": "x", "data_type": "int" }));
-    assert_eq!(outline["components"][2]["guarantee"]["level"], "at least once");
+    assert_eq!(outline["components"][2]["guarantee"]["level"], "exactly once");
     let error: Value = serde_json::from_str(&folder.run("-o json check bad.toml", 2).1).unwrap();
     assert_eq!(error["error"]["location"], serde_json::json!({ "file": "bad.toml", "line": 10, "column": 15 }));
     let schema: Value = serde_json::from_str(&folder.run("schema", 0).0).unwrap();
@@ -439,7 +439,7 @@ async fn a_file_is_submitted_rebalanced_updated_and_rolled_back() {
         };
         until("the row is written", Duration::from_secs(120), look).await;
     };
-    assert!(run("plan submit copy.toml --max-slots 1").0.contains("out: at least once"));
+    assert!(run("plan submit copy.toml --max-slots 1").0.contains("out: exactly once"));
     run("submit copy.toml --max-slots 1 --wait");
     std::fs::remove_file(folder.0.path().join("names.csv")).unwrap();
     reaches(2, 30).await;

@@ -16,6 +16,9 @@ use super::identity::parent;
 use super::output::{Output, io_error, sync_parent};
 use super::sink::IfExists;
 
+/// The number of earlier paths whose claims a sink keeps.
+const MAX_EARLIER: usize = 8;
+
 /// The file that a sink has started to write.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Claim {
@@ -25,6 +28,18 @@ pub(super) struct Claim {
     created: Option<std::time::SystemTime>,
     /// The length of the content that the file had before.
     start: u64,
+    /// The claims of earlier versions, newest first. A rollback returns to one of their files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Self>,
+}
+
+impl Claim {
+    /// Returns this claim and the earlier ones, newest first.
+    fn into_history(mut self) -> Vec<Self> {
+        let mut history = std::mem::take(&mut self.earlier);
+        history.insert(0, self);
+        history
+    }
 }
 
 /// The places where a sink keeps its claim.
@@ -118,7 +133,8 @@ impl SingleFile<'_> {
         if output.is_regular {
             let metadata = output.file.metadata().map_err(io)?;
             let (inode, created) = (metadata.ino(), metadata.created().ok());
-            if let Some(own) = claim.filter(|it| it.path == path && it.inode == inode && it.created == created) {
+            let history = claim.map_or_default(Claim::into_history);
+            if let Some(own) = history.iter().find(|it| it.path == path && it.inode == inode && it.created == created) {
                 start = own.start.min(output.length);
                 let torn = if self.keeps_tail { 0 } else { output.cut_torn_tail(start, self.is_csv).map_err(io)? };
                 if torn > 0 {
@@ -131,7 +147,8 @@ impl SingleFile<'_> {
                 self.take_over(&mut output)?;
                 start = output.length;
                 sync_parent(path).map_err(io)?;
-                claims.save(Claim { path: path.to_owned(), inode, created, start }, version).await?;
+                let earlier = history.into_iter().filter(|it| it.path != path).take(MAX_EARLIER).collect();
+                claims.save(Claim { path: path.to_owned(), inode, created, start, earlier }, version).await?;
             }
         }
         output.append(self.header, &[]).map_err(io)?;

@@ -118,7 +118,7 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     let renamed = renamed.collect();
     let reset = names(&|node| comparison.is_reset(node));
     let from_now_on = names(&|node| !choices.rebuild && rules::covers_later_rows(&comparison, node));
-    let is_unchanged = old.has_checkpoints == new.has_checkpoints
+    let is_unchanged = new.keeps_mode_of(old)
         && old.nodes.len() == new.nodes.len()
         && new.nodes.iter().all(|node| comparison.is_unchanged(node));
 

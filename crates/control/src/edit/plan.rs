@@ -62,6 +62,13 @@ pub struct Plan {
     /// A hash of all options that can affect the results, apart from secrets. Release 0.4 recorded none.
     #[serde(skip_serializing_if = "is_default")]
     pub options: Option<String>,
+    /// Whether a pipeline without checkpoints gets them once an edit lets a sink commit exactly once. Release 0.5
+    /// recorded `false`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_new_default: bool,
+    /// Whether the pipeline lacks checkpoints only because it [predates that default](Self::predates_default).
+    #[serde(skip_serializing_if = "is_default")]
+    pub keeps_old_default: bool,
 }
 
 impl Serialize for Plan {
@@ -270,6 +277,17 @@ impl Node {
 }
 
 impl Plan {
+    /// Returns `true` if the pipeline has run without checkpoints since a release in which only state turned them on.
+    pub fn predates_default(&self) -> bool {
+        !self.has_checkpoints && !self.has_new_default
+    }
+
+    /// Returns `true` unless an edit has turned checkpoints on or off. An upgrade can turn them on without one.
+    pub(super) fn keeps_mode_of(&self, old: &Self) -> bool {
+        let takes_default = old.predates_default() && !self.nodes.iter().any(|node| node.is_stateful);
+        self.has_checkpoints == old.has_checkpoints || takes_default
+    }
+
     /// Returns `true` if any component stores its data under another name than its own.
     pub fn has_stored_names(&self) -> bool {
         self.rebuild.number > 0 || self.nodes.iter().any(|node| node.stored_as.is_some() || node.reset > 0)

@@ -42,6 +42,8 @@ pub struct Request {
     pub omits_results: bool,
     /// Whether that state has compared rows with `now()` only when they arrived.
     pub keeps_arrival_filters: bool,
+    /// Whether the pipeline has run without checkpoints since a release in which only state turned them on.
+    pub predates_default: bool,
     /// The components that start empty all the same.
     pub reset: Vec<String>,
     /// The description of a pipeline whose text is not stored. If set, it is compiled again instead of `text`, and the

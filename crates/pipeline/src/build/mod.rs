@@ -322,6 +322,10 @@ impl Builder<'_> {
     }
 
     fn default_parallelism(&self, component: &Component) -> u32 {
+        if self.target.takes_checkpoints() && self.pipeline.prefers_one_task(component) {
+            return 1;
+        }
+
         let mut parallelism = self.parallelism.min(component.common.tasks.unwrap_or(MAX_TASKS));
         if self.pipeline.top.parallelism.is_some() {
             return parallelism;

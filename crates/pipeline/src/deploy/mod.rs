@@ -85,7 +85,12 @@ pub fn rebuild(config: &Config) -> Option<Result<TopologyBuilder, String>> {
         let portable = portable.map_err(|error| error.to_string())?;
         let pipeline = portable.parse(&portable.params(squall::attachment)?, Readable::Any);
 
-        pipeline.and_then(|it| it.build(portable.parallelism, Target::Cluster)).map_err(|invalid| {
+        let build = |mut pipeline: Pipeline| {
+            // The default depends on earlier versions, and on the type of a sink's file. The description has decided.
+            pipeline.settle_checkpoints(PLAN.get(config).is_some_and(|plan| plan.has_checkpoints));
+            pipeline.build(portable.parallelism, Target::Cluster)
+        };
+        pipeline.and_then(build).map_err(|invalid| {
             invalid.problems().iter().map(|problem| problem.message.as_str()).collect::<Vec<_>>().join("; ")
         })
     })
@@ -137,7 +142,9 @@ impl Pipeline {
         // The description comes from the portable file, as the slot's code does, so that the two cannot differ.
         let paths = tables.iter().map(|(param, _, path)| (param.clone(), path.to_string_lossy().into_owned()));
         let params: Vec<_> = secrets.clone().into_iter().chain(paths).collect();
-        let topology = self.describe(&portable, &portable.parse(&params, self.readable.clone())?)?;
+        let mut parsed = portable.parse(&params, self.readable.clone())?;
+        parsed.settle_checkpoints(self.has_checkpoints());
+        let topology = self.describe(&portable, &parsed)?;
         let validate = |topology: Topology| topology.validate().map_err(|invalid| self.invalid_topology(&invalid));
         let description = validate(scaling::apply(self, validate(topology)?))?.describe();
 
@@ -170,8 +177,14 @@ impl Pipeline {
         let mut topology = parsed.build(portable.parallelism, Target::Cluster)?.topology().clone();
         PORTABLE.write(&mut topology.config, portable.clone());
         OUTLINE.write(&mut topology.config, self.columns_setting());
-        let plan = Plan { implies_results: !self.omits_results, ..parsed.edit_plan(&topology) };
-        PLAN.write(&mut topology.config, Plan { open_choices: self.open_choices(), ..plan });
+        let plan = Plan {
+            implies_results: !self.omits_results,
+            has_new_default: !self.has_checkpoints() && !self.keeps_old_default(),
+            keeps_old_default: self.keeps_old_default(),
+            open_choices: self.open_choices(),
+            ..parsed.edit_plan(&topology)
+        };
+        PLAN.write(&mut topology.config, plan);
         self.describe_clock(&mut topology.config);
 
         let guarantees = self.components.iter().filter_map(|sink| {

@@ -61,6 +61,26 @@ impl Submitted<'_> {
     /// # Errors
     /// Fails like [`Pipeline::deploy`], or if a file is missing, or a relative path has no base folder.
     pub fn compile(&self, workers: &[Worker], may_compact: bool, salt: u64) -> Result<Compiled, InvalidFile> {
+        self.package(&self.parse()?, workers, may_compact, salt)
+    }
+
+    /// Like [`compile`](Self::compile), for an edit of a pipeline that [predates](Plan::predates_default) the default
+    /// for checkpoints.
+    ///
+    /// # Errors
+    /// Fails like [`compile`](Self::compile).
+    pub fn compile_with_old_default(
+        &self,
+        workers: &[Worker],
+        may_compact: bool,
+        salt: u64,
+    ) -> Result<Compiled, InvalidFile> {
+        let mut pipeline = self.parse()?;
+        pipeline.keep_old_default();
+        self.package(&pipeline, workers, may_compact, salt)
+    }
+
+    fn parse(&self) -> Result<Pipeline, InvalidFile> {
         let readable = Readable::Submitted(self.files.clone());
         let pipeline = Pipeline::parse_latest("the text", self.text.as_bytes(), self.params, &readable)?;
         let pipeline =
@@ -69,8 +89,16 @@ impl Submitted<'_> {
             Some(revision) => pipeline.continuing(revision, self.reset)?,
             None => pipeline,
         };
-        let pipeline = &if self.omits_results { pipeline.without_implied_results(self.reset) } else { pipeline };
+        Ok(if self.omits_results { pipeline.without_implied_results(self.reset) } else { pipeline })
+    }
 
+    fn package(
+        &self,
+        pipeline: &Pipeline,
+        workers: &[Worker],
+        may_compact: bool,
+        salt: u64,
+    ) -> Result<Compiled, InvalidFile> {
         let base = self.base_folder.unwrap_or(Path::new(""));
         let mut writer = Writer::new(pipeline, Path::new(""), base);
         let file = writer.file();
@@ -164,7 +192,10 @@ pub fn recompile(old: &Topology, files: &BTreeSet<String>) -> Result<serde_json:
 
     let params =
         portable.params(|name| files.contains(name).then(|| PathBuf::from(".").join(name))).map_err(invalid)?;
-    let pipeline = portable.parse(&params, Readable::Submitted(files.clone()))?;
+    let mut pipeline = portable.parse(&params, Readable::Submitted(files.clone()))?;
+    if old.checkpoints.is_none() && PLAN.get(&old.config).unwrap_or_default().predates_default() {
+        pipeline.keep_old_default();
+    }
     let mut topology = pipeline.describe(&portable, &pipeline)?;
 
     let implies_results = PLAN.get(&old.config).is_some_and(|plan| plan.implies_results);

@@ -162,8 +162,8 @@ fn the_guarantee_follows_from_the_sink_and_everything_upstream() {
     assert_has(&stateful, "raw exactly once", "rolled");
     assert_has(&stateful, "bus exactly once", "read_committed");
     assert_has(&format!("{stateful}exactly_once = false"), "bus at least once", "`exactly_once` is off");
-    assert_has(&stateless, "bus at least once", "enable [checkpoints]");
-    assert_has(&format!("{stateless}[checkpoints]"), "bus exactly once", "");
+    assert_has(&stateless, "bus exactly once", "");
+    assert_has(&format!("{stateless}[checkpoints]\nenabled = false"), "bus at least once", "enable [checkpoints]");
     let off = format!("{stateful}[checkpoints]\nenabled = false");
     assert_has(&off, "bus best effort", "`q` has state");
     assert_has(&off, "raw at least once", "");

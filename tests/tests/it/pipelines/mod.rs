@@ -5,6 +5,7 @@ mod cdc;
 mod changes;
 mod cleanup;
 mod edits;
+mod exactly_once;
 mod finished;
 mod healing;
 mod idle;
@@ -59,6 +60,7 @@ key = ["device", "window_start"]
 const STATELESS: &str = r#"
 name = "stateless"
 parallelism = 3
+checkpoints.enabled = false
 
 [spout.events]
 type = "kafka"

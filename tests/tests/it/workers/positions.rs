@@ -12,6 +12,7 @@ const PIPELINE: &str = r#"
 name = "copy"
 params = { folder = "" }
 parallelism = 1
+checkpoints.enabled = false
 spout.rows = { type = "file", path = "${folder}/in.jsonl", follow = true, shared = true, fields = { id = "int" } }
 sink.out = { type = "file", input = "rows", path = "${folder}/out.jsonl", shared = true }
 "#;

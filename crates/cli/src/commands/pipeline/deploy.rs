@@ -66,7 +66,11 @@ async fn plan_of(state: Continues, name: &str, session: &mut Session) -> Result<
                 // The masters refuse the update if it leaves a choice open that the running version has made.
                 let is_complete = squall_pipeline::follows_clock_by_default(&description);
                 let open_choices = OpenChoices { is_complete, list: Vec::new() };
-                Some(Plan { sql_revision, implies_results, open_choices, ..Plan::default() })
+
+                // The answer lacks the plan, so any version without checkpoints counts as older than their default.
+                let description: serde_json::Value = serde_json::from_str(&description).unwrap_or_default();
+                let has_checkpoints = !description["checkpoints"].is_null();
+                Some(Plan { has_checkpoints, sql_revision, implies_results, open_choices, ..Plan::default() })
             }
         },
     };
@@ -85,13 +89,17 @@ pub async fn prepare(
 ) -> Result<Prepared, CliError> {
     let system = |what| move |source| CliError::System { what, source };
     let mut pipeline = load(file, params, dialect)?;
-    if pipeline.follows_state()
+    let may_keep_default = matches!(state, Continues::Update) && pipeline.needs_rights_for_default();
+    if (pipeline.follows_state() || may_keep_default)
         && let Some(plan) = plan_of(state, pipeline.name(), session).await?
     {
         if plan.open_choices.allows(ChoiceKind::Clock) {
             pipeline = pipeline.keeping_arrival_filters(reset)?;
         }
         pipeline = pipeline.following(plan.sql_revision, plan.implies_results, reset)?;
+        if plan.predates_default() {
+            pipeline.keep_old_default();
+        }
     }
 
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };

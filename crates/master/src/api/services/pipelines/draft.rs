@@ -178,6 +178,8 @@ impl Draft {
         }
 
         let of_existing = existing.as_ref().map(|it| plan_of(it.topology.shape().checked().topology()));
+        input.request.predates_default =
+            topology.checkpoints.is_some() && of_existing.as_ref().is_some_and(Plan::predates_default);
         let of_state = of_existing.or(savepoint.as_ref().map(Savepoint::plan)).filter(|_| request.rebuild.is_none());
         let differs_by_state = follow_state(&mut input.request, of_state.as_ref(), &plan_of(&topology));
         input.request.reset.clone_from(&request.reset);
@@ -193,7 +195,8 @@ impl Draft {
                     .await
                     .map_err(|fault| runtimes::lost(&name, &fault))?;
                 compiled = workspace.compile(&workspace.program(), &input.request).await?.map_err(invalid)?;
-            } else if salt.is_some() || !input.request.may_compact || differs_by_state {
+            } else if salt.is_some() || !input.request.may_compact || differs_by_state || input.request.predates_default
+            {
                 compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
             }
         } else if differs_by_state {
