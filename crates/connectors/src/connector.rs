@@ -194,7 +194,7 @@ pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + '
         Commits::Immediately("the sink has no transactions")
     }
 
-    /// Returns `true` if a process that is cut off from the masters never writes to the same target as its successor,
+    /// Returns `true` if a process that is cut off from the masters stops writing before or when its successor starts,
     /// even without checkpoints.
     fn is_fenced(&self) -> bool {
         false

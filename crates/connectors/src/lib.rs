@@ -46,6 +46,8 @@ pub mod ingest;
 mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+#[cfg(any(feature = "http", feature = "mqtt", feature = "mysql", feature = "nats", feature = "redis"))]
+mod lease;
 mod loss;
 #[cfg(any(feature = "kafka", feature = "mysql", feature = "postgres", feature = "s3"))]
 #[cfg_attr(

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Watch;
 use crate::columns::check_fields;
+use crate::lease::Lease;
 use crate::outage::{Fault, report_open};
 use crate::pace::Pace;
 
@@ -49,7 +50,8 @@ pub(crate) trait Publisher: Clone + Send + Sync + 'static {
     /// Connects the task with this index.
     fn connect(&self, task: usize) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
 
-    /// Returns `true` if a row replaces earlier ones with its key. The rows after a repeated one are then repeated too.
+    /// Returns `true` if a row replaces earlier ones with its key. The rows after a repeated one are then repeated too,
+    /// and the sink needs a [`Lease`].
     fn overwrites(&self) -> bool;
 
     /// Publishes rows in order, and waits until the server has confirmed or refused each. The outcomes that are set
@@ -97,6 +99,7 @@ struct Prepared {
     index: usize,
     watch: Watch,
     health: HealthReporter,
+    lease: Lease,
 }
 
 struct BrokerSink<P: Publisher> {
@@ -129,6 +132,8 @@ impl<P: Publisher> BrokerSink<P> {
             let mut deliveries = Vec::from_iter(unconfirmed.map(|((row, id), outcome)| Delivery { row, id, outcome }));
             let mut rest = &mut deliveries[..];
             while !rest.is_empty() {
+                task.lease.hold().await?;
+
                 let ((count, bytes), began) = (pace.next_part(rest.iter().take(PART_ROWS).map(row_of)), Instant::now());
                 let (part, later) = rest.split_at_mut(count);
                 if let Err(fault) = Box::pin(publisher.publish(&mut used, part, &task.watch)).await {
@@ -171,7 +176,9 @@ impl<P: Publisher> Sink for BrokerSink<P> {
         let health = context.health();
         // Only a message shows whether the broker has a place for it, and lets this user write there.
         health.await_proof();
-        self.task = Some(Prepared { index: context.task_index(), watch, health });
+
+        let lease = if self.publisher.overwrites() { Lease::new(context) } else { Lease::default() };
+        self.task = Some(Prepared { index: context.task_index(), watch, health, lease });
         Ok(())
     }
 

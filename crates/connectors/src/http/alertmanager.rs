@@ -25,6 +25,8 @@ use super::template::text;
 use crate::columns::{check_fields, find_column};
 use crate::connector::{OptionError, SinkConnector};
 use crate::facts::{SinkFacts, Writes};
+use crate::lease::Lease;
+use crate::outage::Fault;
 
 /// The time after which Alertmanager resolves an alert that it no longer hears of.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
@@ -74,6 +76,10 @@ impl SinkConnector for AlertmanagerOptions {
         true
     }
 
+    fn is_fenced(&self) -> bool {
+        true
+    }
+
     /// An episode's rows must reach the same task, also after their bolt has been rebalanced.
     fn is_single_task(&self) -> bool {
         true
@@ -92,6 +98,7 @@ impl SinkConnector for AlertmanagerOptions {
             layout: layout.clone(),
             health: None,
             request_health: None,
+            lease: Lease::default(),
             shared: None,
             resender: JoinSet::new(),
             queue: VecDeque::new(),
@@ -210,14 +217,18 @@ async fn post(endpoint: &mut Endpoint, alerts: &[&Alert]) -> Result<Answer, Sink
     endpoint.send(Request { method: Method::POST, content_type: "application/json", idempotency_key: None, body }).await
 }
 
-async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, health: HealthReporter) {
+async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, lease: Lease, health: HealthReporter) {
     let mut has_failed = false;
     loop {
         tokio::time::sleep(every).await;
         let Shared { endpoint, sent } = &mut *shared.lock().await;
         let mut problem = None;
         for alerts in Vec::from_iter(sent.values().map(|(alert, _)| alert)).chunks(BATCH) {
-            problem = match deliver(endpoint, alerts).await {
+            let answer = match lease.hold().await {
+                Ok(()) => deliver(endpoint, alerts).await,
+                Err(fault) => Err(fault.into_retry()),
+            };
+            problem = match answer {
                 Ok(Answer::Accepted) => continue,
                 Ok(Answer::Refused(refusal)) => Some(refused(refusal.reason)),
                 Err(error) => Some(error),
@@ -240,6 +251,8 @@ struct AlertmanagerSink {
     health: Option<HealthReporter>,
     /// The endpoint's reporter, so that a request does not clear the problem of a resend.
     request_health: Option<HealthReporter>,
+    /// A replaced process would keep an alert firing that its successor has resolved.
+    lease: Lease,
     shared: Option<Arc<Mutex<Shared>>>,
     /// Owns the resend task, which ends when the sink is dropped.
     resender: JoinSet<()>,
@@ -257,6 +270,7 @@ impl Sink for AlertmanagerSink {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         self.health.insert(context.health()).await_proof();
         self.request_health = Some(context.health());
+        self.lease = Lease::new(context);
         Ok(())
     }
 
@@ -267,7 +281,12 @@ impl Sink for AlertmanagerSink {
         endpoint.url.set_path(&format!("{base}/api/v2/alerts"));
         let shared = Arc::new(Mutex::new(Shared { endpoint, sent: BTreeMap::new() }));
         let (every, health) = (self.options.resend_every.unwrap_or(DEFAULT_RESEND), self.health.clone());
-        self.resender.spawn(resend(Arc::clone(&shared), every, health.expect("the sink is prepared")));
+        self.resender.spawn(resend(
+            Arc::clone(&shared),
+            every,
+            self.lease.clone(),
+            health.expect("the sink is prepared"),
+        ));
         self.shared = Some(shared);
         Ok(())
     }
@@ -300,6 +319,8 @@ impl Sink for AlertmanagerSink {
                 }
                 alerts.push(alert);
             }
+            self.lease.hold().await.map_err(Fault::into_retry)?;
+
             let count = alerts.len();
             let answer = deliver(endpoint, &alerts).await?;
             if let (Answer::Accepted, Some(health)) = (&answer, &self.health) {

@@ -23,6 +23,8 @@ use crate::columns::{check_fields, find_column};
 use crate::connector::{DeclaredSink, OptionError, SinkConnector};
 use crate::facts::{SinkFacts, Writes};
 use crate::file::option_error;
+use crate::lease::Lease;
+use crate::outage::Fault;
 
 const DEFAULT_BATCH: usize = 500;
 const MAX_BATCH: usize = 100_000;
@@ -130,6 +132,11 @@ impl HttpSinkOptions {
         }
     }
 
+    /// Returns `true` if the options show that a request replaces documents, instead of adding events.
+    fn overwrites(&self) -> bool {
+        self.method == HttpMethod::Put || self.delete_body.is_some() || self.item_status.is_some()
+    }
+
     fn deletions(
         &self,
         content_type: &str,
@@ -204,6 +211,7 @@ impl HttpSinkOptions {
             batch_size,
             key,
             check,
+            overwrites: self.overwrites(),
         })
     }
 }
@@ -219,6 +227,10 @@ impl SinkConnector for HttpSinkOptions {
 
     fn check(&self, input: &[Column]) -> Vec<OptionError> {
         self.endpoint.check().into_iter().chain(self.plan(input).err()).collect()
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.overwrites()
     }
 
     fn add<'a>(
@@ -247,6 +259,7 @@ impl SinkConnector for HttpSinkOptions {
             fails,
             health: None,
             endpoint: None,
+            lease: Lease::default(),
             random: RandomState::new(),
             requests: 0,
             queue: VecDeque::new(),
@@ -282,6 +295,7 @@ struct Plan {
     /// The columns of the idempotency key. If empty, each request gets a random key.
     key: Vec<usize>,
     check: Option<ResponseCheck>,
+    overwrites: bool,
 }
 
 /// A row and its encoding.
@@ -302,6 +316,7 @@ struct HttpSink {
     fails: bool,
     health: Option<HealthReporter>,
     endpoint: Option<Endpoint>,
+    lease: Lease,
     random: RandomState,
     requests: u64,
     /// The requests of the current commit. A repeated commit continues with the first that has no answer.
@@ -440,6 +455,10 @@ impl Sink for HttpSink {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         // An endpoint has no request that is known to be harmless.
         self.health.insert(context.health()).await_proof();
+
+        if self.plan.overwrites {
+            self.lease = Lease::new(context);
+        }
         Ok(())
     }
 
@@ -481,6 +500,8 @@ impl Sink for HttpSink {
 
     async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
         while let Some(batch) = self.queue.front() {
+            self.lease.hold().await.map_err(Fault::into_retry)?;
+
             let endpoint = self.endpoint.as_mut().expect("the sink is open");
             let request = self.plan.request(batch);
             let checked = match &self.plan.check {

@@ -110,6 +110,10 @@ impl SinkConnector for MqttSinkOptions {
         &self.key
     }
 
+    fn is_fenced(&self) -> bool {
+        self.retain
+    }
+
     fn commits(&self) -> Commits {
         Commits::Immediately("MQTT has no transactions")
     }

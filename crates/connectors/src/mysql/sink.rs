@@ -11,6 +11,7 @@ use crate::columns::check_key;
 use crate::connector::{Commits, DeclaredSink, OptionError, SinkConnector};
 use crate::database::task::TableSink;
 use crate::facts::{Compares, SinkFacts, Target, Writes};
+use crate::lease::Lease;
 
 /// Appends rows to a table of MySQL or MariaDB, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -87,6 +88,10 @@ impl SinkConnector for MysqlSinkOptions {
         !self.key.is_empty()
     }
 
+    fn is_fenced(&self) -> bool {
+        self.is_idempotent()
+    }
+
     fn commits(&self) -> Commits {
         if self.exactly_once {
             Commits::AfterCheckpoints("rows are committed after each checkpoint")
@@ -124,6 +129,7 @@ impl SinkConnector for MysqlSinkOptions {
             has_markers: self.exactly_once,
             has_explicit_on_error: sink.has_explicit_on_error,
             fails: sink.on_error == OnError::Fail,
+            lease: Lease::default(),
             others: others.iter().map(|(other, _)| (other.url.clone(), other.table.clone())).collect(),
         };
         Ok(topology.sink(&sink.id, sink.on_error, move || TableSink::new(task.clone())))

@@ -20,6 +20,7 @@ use crate::database::held::{Circumstances, History, Stop};
 use crate::database::output::Output;
 use crate::database::stale::Reconcile;
 use crate::database::task::Database;
+use crate::lease::Lease;
 use crate::marker::Marker;
 use crate::outage::{Fault, SLOW};
 
@@ -36,6 +37,8 @@ pub(super) struct Mysql {
     pub has_explicit_on_error: bool,
     /// Whether the sink has `on_error = "fail"`.
     pub fails: bool,
+    /// Ends only for a sink that has a key and no markers. A marker fences by itself.
+    pub lease: Lease,
     /// The URL and the table of each other MySQL sink of the topology.
     pub others: Vec<(Secret, String)>,
 }
@@ -197,6 +200,9 @@ impl Database for Mysql {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) {
         self.has_markers &= context.has_checkpoints();
+        if !self.has_markers && !self.key.is_empty() {
+            self.lease = Lease::new(context);
+        }
     }
 
     fn slow(&self) -> Fault {
@@ -221,6 +227,8 @@ impl Database for Mysql {
         commit: Commit<'_>,
         output: &mut Output<'_>,
     ) -> Result<(Session, Committed), Stop> {
+        self.lease.hold().await.map_err(Fault::into_retry)?;
+
         let history = commit.history;
         let reads_store = commit.replaces.is_some() || matches!(output, Output::Parts(_));
         let mut session =

@@ -79,6 +79,13 @@ impl NatsSinkOptions {
     }
 }
 
+impl NatsSinkOptions {
+    /// Returns `true` if the subject is in a key-value bucket, where a message replaces the value of its key.
+    fn writes_bucket(&self) -> bool {
+        self.subject.starts_with("$KV.")
+    }
+}
+
 impl SinkConnector for NatsSinkOptions {
     const TYPE: &'static str = "nats";
 
@@ -92,6 +99,10 @@ impl SinkConnector for NatsSinkOptions {
 
     fn key(&self) -> &[String] {
         &self.key
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.writes_bucket()
     }
 
     fn commits(&self) -> Commits {
@@ -213,7 +224,7 @@ impl Publisher for NatsPublisher {
     }
 
     fn overwrites(&self) -> bool {
-        false
+        self.options.writes_bucket()
     }
 
     async fn publish(

@@ -108,6 +108,10 @@ impl SinkConnector for RedisSinkOptions {
         if self.key.is_empty() { self.sorted_set.is_some() } else { self.hash.is_some() }
     }
 
+    fn is_fenced(&self) -> bool {
+        self.is_idempotent()
+    }
+
     fn commits(&self) -> Commits {
         Commits::Immediately("the sink does not wait for checkpoints")
     }

@@ -1,5 +1,7 @@
 //! A process that is cut off from the masters keeps running beside its successor.
 
+mod overwrites;
+
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -68,18 +70,18 @@ fn await_ids(cluster: &Whole, postgres: &Postgres, table: &str, end: u32) {
     });
 }
 
+/// Returns the logs of the processes below a worker's folder.
+fn logs(path: &Path) -> Vec<String> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().flat_map(|entry| logs(&entry.path())).collect(),
+        Err(_) if path.to_string_lossy().contains("stderr") => Vec::from_iter(fs::read_to_string(path)),
+        Err(_) => Vec::new(),
+    }
+}
+
 /// Returns the number of a worker's processes that have logged that their task has another owner.
 fn replaced_on(cluster: &Whole, worker: &str) -> usize {
-    fn count(path: &Path) -> usize {
-        match fs::read_dir(path) {
-            Ok(entries) => entries.flatten().map(|entry| count(&entry.path())).sum(),
-            Err(_) if path.to_string_lossy().contains("stderr") => {
-                fs::read_to_string(path).is_ok_and(|log| log.contains("has taken over this task")).into()
-            }
-            Err(_) => 0,
-        }
-    }
-    count(&cluster.member(worker).data_dir)
+    logs(&cluster.member(worker).data_dir).iter().filter(|log| log.contains("has taken over this task")).count()
 }
 
 #[track_caller]
@@ -131,7 +133,7 @@ async fn one_copy_of_an_isolated_pipeline_writes_to_postgres() {
         files.push(pipeline(
             &cluster,
             name,
-            "slots = 1\nparallelism = 2",
+            "slots = 1\nparallelism = 2\ncheckpoints.enabled = false",
             &input.source,
             &table(&postgres, &url, name),
         ));
@@ -179,7 +181,7 @@ async fn other_sinks_are_amber_unless_the_pipeline_stops_when_isolated() {
     let names = ["continues", "stops"];
     let file = |name: &str, deploy: &str| {
         let sink = format!("type = 'file', path = '{}/{name}/', shared = true", cluster.folder().display());
-        pipeline(&cluster, name, &format!("slots = 1\n{deploy}"), &input.source, &sink)
+        pipeline(&cluster, name, &format!("slots = 1\ncheckpoints.enabled = false\n{deploy}"), &input.source, &sink)
     };
     let files = [file(names[0], ""), file(names[1], "deploy.stop_when_isolated = '5s'")];
     let old = submit_to_old(&cluster, &names, &files).await;
@@ -215,7 +217,9 @@ async fn labels_that_a_pooler_keeps_block_no_later_owner() {
 
     let sink = table(&postgres, &pooler.url(), "ids");
     let source = input.source.clone();
-    let file = |settings: &str| pipeline(&cluster, "ids", &format!("parallelism = 2\n{settings}"), &source, &sink);
+    let file = |settings: &str| {
+        pipeline(&cluster, "ids", &format!("parallelism = 2\ncheckpoints.enabled = false\n{settings}"), &source, &sink)
+    };
     let mut step = |command: &[&str]| {
         input.append(100);
         wait_for("the command to be accepted", || cluster.json(command));
@@ -244,7 +248,9 @@ async fn labels_that_a_pooler_keeps_block_no_later_owner() {
     // A role without access to the locks still writes.
     postgres.psql("CREATE ROLE restricted LOGIN PASSWORD 'secret'; REVOKE SELECT ON pg_locks FROM PUBLIC");
     let sink = table(&postgres, &postgres.url().replace("//postgres", "//restricted:secret"), "restricted");
-    cluster.json(&["submit", &pipeline(&cluster, "restricted", "slots = 1", &source, &sink)]).unwrap();
+    cluster
+        .json(&["submit", &pipeline(&cluster, "restricted", "slots = 1\ncheckpoints.enabled = false", &source, &sink)])
+        .unwrap();
     await_ids(&cluster, &postgres, "restricted", input.end);
 }
 
