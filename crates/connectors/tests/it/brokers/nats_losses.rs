@@ -296,6 +296,7 @@ fn messages_that_are_discarded_after_a_second_crash(broker: &Broker) {
     job.start();
     wait_for_ids(&job, 3..4);
     wait_for_position(&job, r#""deliveries":4"#);
+    job.wait_until("the positions of both tasks", |job| !contains(&job.path("state"), r#""cursor":null"#));
     job.kill();
 
     trim(broker, "twice", 1);
