@@ -26,8 +26,10 @@ impl Keeper {
     pub fn task(&self, component: &ComponentId, index: usize) -> Option<TaskKeeper> {
         let topology = &self.0.topology;
         let component = topology.index_of(component)?;
-        let unknown =
-            || Resend { obstacle: Some("the component cannot take it again".to_owned()), ..Resend::default() };
+        let unknown = || Resend {
+            obstacle: Some("only a pipeline can resend records; print them instead".to_owned()),
+            ..Resend::default()
+        };
 
         Some(TaskKeeper {
             keeper: self.clone(),

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use squall_types::rejected::{Change, Content, Edit, Entry, EntryId, LossKind, Retry, Stamp};
+use squall_types::rejected::{Change, Content, Edit, Entry, EntryId, FileId, LossKind, Retry, Stamp};
 use squall_types::topology::{Checked, Topology};
 
 use super::log::Operation;
@@ -71,7 +71,7 @@ async fn many_small_writes_leave_few_files() {
     assert_eq!(times(&log).await, Vec::from_iter((0..=400).filter(|at| ![3, 399].contains(at))));
     let files = store.list_files().await.unwrap();
     assert!(files.len() < 15, "{files:?}");
-    assert_eq!(files.len(), log.index().files().flat_map(|file| file.names()).count());
+    assert_eq!(files.len(), log.index().files().flat_map(FileId::names).count());
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use squall_component::environment::slot_folder;
 use squall_component::program::ProgramExt as _;
 use squall_runtime::Options;
+use squall_types::rejected::{DEFAULT_LIMIT, KEEPING, Keeping};
 use squall_types::topology::settings::DROP_UNMATCHED;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -68,10 +69,19 @@ pub fn main(topology: TopologyBuilder) -> ExitCode {
     }
 }
 
+/// Makes the slots keep the rejected records that reach no sink, if any component can reject one.
+fn keep_rejected(topology: &mut TopologyBuilder) {
+    let mut streams = topology.topology().components.iter().flat_map(|component| &component.streams);
+    if streams.any(|stream| stream.id.as_str() == crate::REJECTED) {
+        topology.set(&KEEPING, Keeping { limit: DEFAULT_LIMIT, pauses: true, ends_for_good: true });
+    }
+}
+
 fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandError> {
     settings::apply(args, &mut topology)?;
     if args.describe || args.state.is_some() || args.from.is_some() {
         keyed_state::protect(&mut topology)?;
+        keep_rejected(&mut topology);
     }
 
     let refuses_unmatched = !DROP_UNMATCHED.is_set(&topology.topology().config);

@@ -62,7 +62,7 @@ async fn a_topology_file_shows_its_guarantee_and_the_rejected_rows_that_reach_no
     );
     std::fs::write(&file, text).unwrap();
     cluster.json(&["submit", &file.display().to_string()]).unwrap();
-    let dropped = "in has rejected 2 record(s) that reach no sink";
+    let dropped = "in has rejected 2 record(s): ";
     shows(&cluster, &["status"], &[r#""health":"amber""#, dropped]).await;
     let described = cluster.json(&["describe", "orders"]).unwrap();
     assert_eq!(described["summary"]["health"], "amber");

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall::{Cause, Runner, StartError, Stopper};
+use squall::{Cause, Outcome, Runner, StartError, Stopper};
 use squall_component::program::StartErrorExt as _;
 use squall_control::edit::Review;
-use squall_pipeline::{Pipeline, Session};
+use squall_pipeline::{Outline, Pipeline, Session};
 use squall_types::duration;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -184,7 +184,19 @@ pub(super) fn run_once(
     progress.finish();
     ui.into_iter().for_each(|ui| ui.finish(outcome.as_ref().ok()));
     let outcome = outcome.map_err(PipelineError::Run)?;
-    let summary = Summary::new(&outline, &outcome, args.state.is_some() && pipeline.has_checkpoints());
+    conclude(args, (&pipeline, &outline), &outcome, servers, output)
+}
+
+/// Prints the summary of a run, and returns its exit code.
+fn conclude(
+    args: &RunArgs,
+    (pipeline, outline): (&Pipeline, &Outline),
+    outcome: &Outcome,
+    servers: &Servers,
+    output: Output,
+) -> Result<ExitCode, CliError> {
+    let ui = servers.ui.as_ref();
+    let summary = Summary::new(outline, outcome, args.state.is_some() && pipeline.has_checkpoints());
     // A run with a state folder keeps its rejected records.
     let lost_rejects = summary.lost_rejects().filter(|_| args.state.is_none());
     // A closed pipe is no failure if it is the only output, as with `| head`.

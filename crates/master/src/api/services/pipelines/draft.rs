@@ -169,12 +169,8 @@ impl Draft {
         // A repeated request finds the pipeline that it has created.
         let savepoint = savepoint.filter(|_| existing.is_none());
 
-        if existing.is_none()
-            && savepoint.is_none()
-            && let Some(choice) = plan_of(&topology).open_choices.list.pop()
-        {
-            let code = squall_control::edit::OpenChoice::CODE;
-            return Err(Fault::new(tonic::Code::InvalidArgument, code, choice.cause, choice.next_step));
+        if existing.is_none() && savepoint.is_none() {
+            require_choices(plan_of(&topology))?;
         }
 
         let of_existing = existing.as_ref().map(|it| plan_of(it.topology.shape().checked().topology()));
@@ -380,6 +376,13 @@ fn invalid(problems: Vec<Problem>) -> Fault {
 
 fn plan_of(topology: &Topology) -> Plan {
     PLAN.get(&topology.config).unwrap_or_default()
+}
+
+/// Refuses a new pipeline whose file leaves a choice open.
+fn require_choices(mut plan: Plan) -> Answer<()> {
+    let Some(choice) = plan.open_choices.list.pop() else { return Ok(()) };
+    let code = squall_control::edit::OpenChoice::CODE;
+    Err(Fault::new(tonic::Code::InvalidArgument, code, choice.cause, choice.next_step))
 }
 
 /// Makes a request fit the state whose plan is `old`. Returns `true` if it then gives another plan than `new`.
