@@ -112,7 +112,8 @@ pub struct DeployKeys {
     /// Places the pipeline only where its reserved CPU fits.
     #[serde(default)]
     pub hard_cpu: bool,
-    /// Stops the old version before the new one starts. Without checkpoints, this loses the state.
+    /// Stops the old version before the new one starts. Without checkpoints, keyed state is lost, so the change
+    /// needs `--start-empty`.
     #[serde(default)]
     pub in_place: bool,
     /// The time for which the old version stays on standby after an update. Defaults to `"1m"`.
