@@ -60,6 +60,8 @@ pub struct SpoutHead {
     /// even if the topology is paused or stopping.
     pub(super) awaits_commit: bool,
     pub(super) gate: AckGate,
+    /// Whether the spouts have ever been activated or drained.
+    pub(super) has_begun: bool,
 }
 
 impl SpoutHead {
@@ -85,6 +87,7 @@ impl SpoutHead {
             committed: 0,
             awaits_commit: false,
             gate: AckGate::default(),
+            has_begun: false,
         }
     }
 
@@ -96,6 +99,7 @@ impl SpoutHead {
             control.phase()
         };
         let active = phase == Phase::Active;
+        self.has_begun |= active || phase == Phase::Draining;
         if std::mem::replace(&mut self.active, active) != active {
             self.cells.iter_mut().for_each(|cell| if active { cell.activate() } else { cell.deactivate() });
         }
@@ -224,7 +228,7 @@ impl Head for SpoutHead {
             Due::At(ns) | Due::After(ns) if head.may_emit(&**cell, &lane.control) => Some(ns),
             _ => None,
         });
-        let barriers = lane.control.barriers.as_ref().filter(|_| !head.awaits_commit);
+        let barriers = lane.control.barriers.as_ref().filter(|_| head.has_begun && !head.awaits_commit);
         let barrier_ns = barriers.and_then(|barriers| barriers.next_ns(head.barrier));
         let next_ns =
             calls.chain(barrier_ns).chain(deadline_ns).chain(head.quiesce_by_ns).chain(head.next_deadline()).min();

@@ -55,6 +55,11 @@ impl Lane<SpoutHead> {
 
     /// Sends the next barrier of a topology without checkpoints. Returns `true` if one was due.
     pub(super) async fn follow_barriers(&mut self) -> bool {
+        // A source's first load begins when it is activated. An earlier barrier would let other lanes' rows pass it.
+        if !self.head.has_begun {
+            return false;
+        }
+
         let due = self.control.barriers.as_ref().map(|barriers| barriers.due(self.chain.now_ns()));
         if due <= Some(self.head.barrier) {
             return false;
