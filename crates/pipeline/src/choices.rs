@@ -9,7 +9,7 @@ use squall_control::edit::{ChoiceKind, OpenChoice, OpenChoices};
 
 use crate::document::Node;
 use crate::model::{Component, Pipeline, Table};
-use crate::plan::{Plan, Run};
+use crate::plan::{Plan, Retractions, Run};
 use crate::problem::{InvalidFile, Problem, Problems, Span};
 
 const CHOOSE_DIALECT: &str = "for Flink's results, add SET 'squall.dialect' = 'flink' or pass --dialect flink; for \
@@ -67,6 +67,15 @@ impl Pipeline {
 
         for bolt in self.arrival_filters() {
             choices.push((self.clock_choice(bolt), bolt.span.clone()));
+        }
+
+        let retractions = Retractions::of(self);
+        for source in &self.components {
+            if let Some(reason) = self.reason_to_wait(source, &retractions)
+                && let Some(operator) = self.timed_operator(source)
+            {
+                choices.push((idle_choice(source, operator, &reason), source.span.clone()));
+            }
         }
         choices
     }
@@ -135,6 +144,20 @@ impl Pipeline {
                 "give `{name}` {option} to accept that; or join it before the rows are grouped, or follow it with a CDC source"
             ),
         }
+    }
+}
+
+fn idle_choice(source: &Component, operator: &Component, reason: &str) -> OpenChoice {
+    let source = &source.id;
+    let operator = &operator.id;
+
+    OpenChoice {
+        kind: ChoiceKind::Idle,
+        cause: format!("`{operator}` needs the clock to advance `{source}` while it is idle, but {reason}"),
+        next_step: format!(
+            "in the event_time of `{source}`, set advance_when_idle = true to close windows by the clock, or false to \
+             make both wait; or give `{operator}` a source of its own"
+        ),
     }
 }
 

@@ -55,10 +55,30 @@ impl Pipeline {
         Some(if waits { time.advance_when_idle(false) } else { time })
     }
 
+    /// Returns the reason why an idle spout's event time stops, although the file does not say so.
+    pub(crate) fn cause_of_waiting(&self, spout: &Component, retractions: &Retractions) -> Option<String> {
+        self.reason_to_wait(spout, retractions).filter(|_| self.timed_operator(spout).is_none())
+    }
+
+    /// Returns a bolt such as an alert, which follows a spout's event time without a window in between.
+    ///
+    /// It would wait with the spout's windows, so no default suits both.
+    pub(crate) fn timed_operator(&self, spout: &Component) -> Option<&Component> {
+        let follows_spout = |bolt: &&Component| {
+            self.upstream(bolt).any(|it| it.id == spout.id) && !self.upstream(bolt).any(closes_windows)
+        };
+        let is_timed = |it: &&Component| {
+            it.is_stateful()
+                && matches!(it.kind, Kind::Operator(_))
+                && it.inputs.iter().any(|input| self.streams.get(input).is_some_and(|it| it.event_time.is_some()))
+        };
+        self.components.iter().filter(is_timed).find(follows_spout)
+    }
+
     /// Returns the reason why the clock must not advance an idle spout's event time, unless the file decides that.
     ///
     /// A producer may only have stalled, so the clock may close a window only if its result can be corrected.
-    pub(crate) fn cause_of_waiting(&self, spout: &Component, retractions: &Retractions) -> Option<String> {
+    pub(crate) fn reason_to_wait(&self, spout: &Component, retractions: &Retractions) -> Option<String> {
         let Kind::Source { keys: own, .. } = &spout.kind else { return None };
         let computes_time = |bolt: &&Component| computed(&self.components, bolt).is_some_and(|it| it.0.id == spout.id);
         let keys = spout.event_time().or_else(|| self.components.iter().find(computes_time)?.event_time())?;

@@ -16,6 +16,8 @@ pub enum ChoiceKind {
     Clock,
     /// Whether a script in Flink's syntax gives Flink's results.
     Dialect,
+    /// Whether the clock advances an idle source that feeds both a window and an alert or a pattern.
+    Idle,
     /// A choice that a later release has recorded.
     #[serde(other)]
     Unknown,

@@ -67,3 +67,26 @@ fn the_stored_form_of_open_choices_is_fixed() {
     assert!(is_complete);
     assert_eq!(kinds, [ChoiceKind::Refresh, ChoiceKind::Clock, ChoiceKind::Dialect, ChoiceKind::Unknown]);
 }
+
+#[test]
+fn an_alert_does_not_wait_for_an_unrelated_window_by_default() {
+    let text = "name = 't'
+    bolt.means.sql = \"SELECT window_start, avg(n) AS n FROM TUMBLE(s, at, INTERVAL '1 minute') GROUP BY window_start\"
+    bolt.hot = { type = 'alert', input = 's', when = 'n > 90', for = '1m' }
+    sink.out = { type = 'stdout', input = 'means' }
+    sink.alerts = { type = 'stdout', input = 'hot' }
+    [spout.s]
+    type = 'file'
+    path = 'in.jsonl'
+    follow = true
+    fields = { n = 'int', at = 'timestamp' }
+    event_time = { field = 'at', max_delay = '1s' }";
+
+    assert!(refusal(text).contains("`hot` needs the clock to advance `s`"), "{}", refusal(text));
+    // A pipeline that may leave the choice open keeps following the clock.
+    assert!(plan(text).waiting_sources.is_empty());
+
+    valid(&text.replace("max_delay", "advance_when_idle = true, max_delay"), &[]).require_choices().unwrap();
+    let on_means = text.replace("input = 's', when = 'n > 90', for = '1m'", "input = 'means', when = 'n > 90'");
+    valid(&on_means, &[]).require_choices().unwrap();
+}
