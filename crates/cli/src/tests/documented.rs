@@ -44,7 +44,10 @@ fn unknown<'l>(root: &Command, line: &'l str) -> Option<&'l str> {
     let mut command = root;
     let mut words = line.split_whitespace().skip(1).map(|word| word.trim_matches(['[', ']', '(', ')', ',', ';']));
     while let Some(word) = words.next().filter(|word| !word.starts_with(['#', '|', '>', '&', '…'])) {
-        if word.starts_with('-') {
+        if word == "--" {
+            // The rest are the arguments of a program.
+            break;
+        } else if word.starts_with('-') {
             let (flag, has_value) = word.split_once('=').map_or((word, false), |(flag, _)| (flag, true));
             let arg = command.get_arguments().find(|arg| {
                 arg.get_long().is_some_and(|long| flag == format!("--{long}"))
