@@ -431,6 +431,10 @@ codes! {
     LAG_GROWS = Code::new(8030);
     /// A topology has dropped rows.
     ROWS_DROPPED = Code::new(8031);
+    /// A slot ran out of memory.
+    SLOT_OUT_OF_MEMORY = Code::new(8032);
+    /// A kill would delete rejected records.
+    KILL_DELETES_REJECTED = Code::new(8044);
     /// A pipeline has rejected records, and keeps them.
     RECORDS_KEPT = Code::new(8045);
     /// The rejected records cannot be read or changed.
@@ -441,8 +445,6 @@ codes! {
     REJECTED_STORE_FULL = Code::new(8048);
     /// A source has lost input, and no operator has accepted that.
     LOSS_NOT_ACCEPTED = Code::new(8049);
-    /// A slot ran out of memory.
-    SLOT_OUT_OF_MEMORY = Code::new(8032);
 }
 
 #[cfg(test)]

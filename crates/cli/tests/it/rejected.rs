@@ -126,6 +126,8 @@ fn kills_change_no_count_and_a_rebuild_replaces_the_records() {
     };
     let folder = Folder::with(&[("in.jsonl", &(payments(0..3_000, "2.5") + "bad\n")), ("p.toml", &file("int"))]);
     std::fs::create_dir(folder.path("state")).unwrap();
+    assert!(folder.run("rejected p --state state", 1).1.contains("is not the state folder of a run"));
+    folder.write("state/lock", "");
     let run_until = |line: &str, condition: &dyn Fn(u64) -> bool| {
         let _killed = Running(folder.command(line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         wait_for("the records", || {

@@ -327,6 +327,9 @@ impl Server {
     fn explain(&self, participant: &Participant, store_error: Option<String>) -> Report {
         let (cause, indirect) = match (self.pending, store_error) {
             (Some(Command::Barrier { .. }), Some(error)) if self.is_full => (format!("{PAUSED_CAUSE}: {error}"), false),
+            (Some(Command::Commit(_)), Some(error)) if participant.members().sinks.len() == self.sinks.len() => {
+                (format!("the store fails: {error}"), false)
+            }
             (Some(Command::Barrier { .. }), Some(error)) => (format!("the store fails: {error}"), false),
             (Some(Command::Barrier { checkpoint, .. }), None) => participant
                 .slowest_lane(checkpoint)

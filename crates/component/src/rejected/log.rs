@@ -115,7 +115,7 @@ impl Log {
         loop {
             let mut index = self.index.clone();
             self.draft(operation, &mut index).await?;
-            index.shelves.retain(|_, shelf| !shelf.pages.is_empty() || !shelf.losses.is_empty());
+            index.shelves.retain(|_, shelf| !shelf.pages.is_empty() || !shelf.losses.is_empty() || shelf.is_writing);
             if index == self.index {
                 return Ok(());
             }
@@ -309,6 +309,7 @@ impl<'a> Edits<'a> {
                 Edit::Add(entry) => sorted.added.push(Entry { answered: shelf.request, ..Entry::clone(entry) }),
                 Edit::Replace { rebuild, since } => sorted.replacements.push((*rebuild, since.unwrap_or(i64::MIN))),
                 Edit::Lose { kind, records, at } => shelf.lose(*kind, *records, *at),
+                Edit::SetWriting(is_writing) => shelf.is_writing = *is_writing,
                 Edit::Remove(id) | Edit::Answer { id, .. } | Edit::SetRetry(id, _) => {
                     sorted.by_target.entry(*id).or_default().push(edit);
                 }

@@ -15,6 +15,9 @@ use squall_types::{Schema, Value};
 use super::task::positions;
 use super::{Offers, TaskKeeper};
 
+/// The number of uncommitted rows whose hashes a task remembers. Only a rebuild or a snapshot has more.
+const MAX_HASHES: usize = 4 << 20;
+
 const CHANGED_INPUT: &str = "an edit has changed the sink's input; rebuild";
 
 /// A row that a sink or its target has refused.
@@ -66,6 +69,17 @@ struct Sent {
     rows: Vec<Hashes>,
     /// The entries that its commit removes, each with its hashes if the sink has a key.
     resent: Vec<(EntryId, Option<Hashes>)>,
+    /// Whether it has resent rows whose entries a checkpoint removes before the sink can refuse them.
+    is_on_probation: bool,
+}
+
+/// The place of a refused row among the rows of its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rank {
+    Latest,
+    Replaced,
+    /// The task has not seen the rows that followed it, as in a commit that is repeated after a restore.
+    Unknown,
 }
 
 /// The latest row of a key, which the target lacks.
@@ -85,7 +99,14 @@ pub struct SinkKeeper {
     keys: Option<Vec<Vec<u16>>>,
     /// The entry of each key, once those in the store are known.
     awaited: Option<HashMap<u64, Awaited>>,
+    /// The keys that were refused before then, with their entries.
+    refused_early: Vec<(u64, EntryId)>,
     sent: VecDeque<Sent>,
+    /// The number of chunks before those in `sent`.
+    settled: u64,
+    /// The number of hashes in `sent`, and the number of chunks up to the last whose hashes were dropped.
+    hashes: usize,
+    forgotten: u64,
     retried: RetriedRows,
 }
 
@@ -102,7 +123,11 @@ impl SinkKeeper {
             schemas,
             keys,
             awaited: None,
+            refused_early: Vec::new(),
             sent: VecDeque::new(),
+            settled: 0,
+            hashes: 0,
+            forgotten: 0,
             retried: RetriedRows::default(),
         }
     }
@@ -126,6 +151,9 @@ impl SinkKeeper {
                 self.await_row(key, entry.id);
             }
         }
+        for (key, id) in std::mem::take(&mut self.refused_early) {
+            self.await_row(key, id);
+        }
         true
     }
 
@@ -142,7 +170,15 @@ impl SinkKeeper {
                 self.task.change(Edit::SetRetry(replaced.id, Retry::Never));
             }
         }
+
+        self.hashes += sent.rows.len();
         self.sent.push_back(sent);
+        while self.hashes > MAX_HASHES {
+            self.forgotten = self.forgotten.max(self.settled);
+            let oldest = &mut self.sent[(self.forgotten - self.settled) as usize];
+            self.hashes -= std::mem::take(&mut oldest.rows).len();
+            self.forgotten += 1;
+        }
     }
 
     /// Returns `true` if [`resend`](Self::resend) has something to do.
@@ -169,6 +205,9 @@ impl SinkKeeper {
             if hashes.is_none() && self.task.keeper.has_checkpoints() {
                 // The row and its removal are then part of the same checkpoint.
                 self.task.remove(entry.id);
+                if !std::mem::replace(&mut sent.is_on_probation, true) {
+                    self.task.change(Edit::SetWriting(true));
+                }
             } else {
                 sent.resent.push((entry.id, hashes));
             }
@@ -205,35 +244,61 @@ impl SinkKeeper {
         Some((input, values, Some(hashes)))
     }
 
-    /// Records that the writer has refused some rows, and has committed its first `chunks` chunks without them.
-    pub fn settle(&mut self, chunks: usize, refused: &[RefusedRow]) {
-        let mut latest = HashMap::new();
+    /// Returns the number of chunks whose rows the sink can no longer refuse.
+    pub fn settled(&self) -> u64 {
+        self.settled
+    }
+
+    /// Records that the writer has refused some rows, and that [`settled`](Self::settled) has risen if it is given.
+    /// Returns `true` if an entry may have changed.
+    pub fn settle(&mut self, settled: Option<u64>, refused: &[RefusedRow]) -> bool {
+        let settled = settled.map_or(self.settled, |settled| settled.max(self.settled));
         if !refused.is_empty() {
-            latest.extend(self.sent.iter().flat_map(|sent| &sent.rows).map(|hashes| (hashes.key, hashes.row)));
-        }
-        for row in refused {
-            self.keep(row, &latest);
-        }
-
-        let committed = Vec::from_iter(self.sent.drain(..chunks.min(self.sent.len())).flat_map(|sent| sent.resent));
-        for (id, hashes) in committed {
-            let Some(hashes) = hashes else {
-                self.task.remove(id);
-                continue;
-            };
-
-            self.retried.0.lock().remove(&hashes.row);
-            if let Some(awaited) = &mut self.awaited
-                && awaited.get(&hashes.key).is_some_and(|it| it.id == id && it.attempt.is_some())
-            {
-                awaited.remove(&hashes.key);
-                self.task.remove(id);
+            let rows = self.sent.iter().flat_map(|sent| &sent.rows);
+            let latest = rows.map(|hashes| (hashes.key, hashes.row)).collect();
+            // One checkpoint has at most one net change of a key, so only a later one can replace it.
+            let is_last_of_commit = self.task.resend().is_net && self.forgotten <= settled;
+            for row in refused {
+                self.keep(row, &latest, is_last_of_commit);
             }
+        }
+
+        let mut has_changed = !refused.is_empty();
+        let mut was_on_probation = false;
+        while self.settled < settled
+            && let Some(sent) = self.sent.pop_front()
+        {
+            self.settled += 1;
+            self.hashes -= sent.rows.len();
+            was_on_probation |= sent.is_on_probation;
+            has_changed |= sent.is_on_probation || !sent.resent.is_empty();
+            for (id, hashes) in sent.resent {
+                self.confirm(id, hashes);
+            }
+        }
+
+        if was_on_probation && !self.sent.iter().any(|sent| sent.is_on_probation) {
+            self.task.change(Edit::SetWriting(false));
+        }
+        has_changed
+    }
+
+    /// Removes a resent entry whose chunk is committed, unless its row was refused again or has been replaced.
+    fn confirm(&mut self, id: EntryId, hashes: Option<Hashes>) {
+        let Some(hashes) = hashes else { return self.task.remove(id) };
+
+        self.retried.0.lock().remove(&hashes.row);
+        if let Some(awaited) = &mut self.awaited
+            && awaited.get(&hashes.key).is_some_and(|it| it.id == id && it.attempt.is_some())
+        {
+            awaited.remove(&hashes.key);
+            self.task.remove(id);
         }
     }
 
-    /// Keeps a refused row. `latest` has the hash of the last uncommitted row of each key.
-    fn keep(&mut self, refused: &RefusedRow, latest: &HashMap<u64, u64>) {
+    /// Keeps a refused row. `latest` has the hash of the last uncommitted row of each key. `is_last_of_commit` tells that
+    /// a row is the latest if its key is missing there.
+    fn keep(&mut self, refused: &RefusedRow, latest: &HashMap<u64, u64>, is_last_of_commit: bool) {
         let [record, position, reason] = &refused.texts;
         let is_own = |schema: &Arc<Schema>| {
             schema.component().as_str() == position && schema.fields().len() == refused.values.len()
@@ -253,25 +318,36 @@ impl SinkKeeper {
             return;
         }
 
-        // A commit that is repeated after a restore refuses rows that this instance has not passed.
-        let key = key.filter(|key| latest.get(key).is_none_or(|latest| *latest == row));
-        if refused.is_retry && key.is_none() {
+        let rank = key.map(|key| match latest.get(&key) {
+            Some(latest) if *latest == row => Rank::Latest,
+            Some(_) => Rank::Replaced,
+            None if is_last_of_commit && !refused.is_retry => Rank::Latest,
+            None => Rank::Unknown,
+        });
+        if refused.is_retry && rank != Some(Rank::Latest) {
             return;
         }
 
-        let content = || match input {
+        // A row that may have been replaced must never be written again, but its target may also lack it.
+        let content = || match input.filter(|_| rank != Some(Rank::Unknown)) {
             Some(input) => self.task.input_row(input, self.schemas[input].fields().iter(), &refused.values),
             None => Content::Derived,
         };
-        let id = self.task.add([record, position, reason], content, if key.is_some() { how } else { Retry::Never });
-        if let Some((key, id)) = key.zip(id) {
+        let retry = match rank {
+            Some(Rank::Latest) => how,
+            Some(Rank::Unknown) => Retry::OnRequest,
+            Some(Rank::Replaced) | None => Retry::Never,
+        };
+
+        let id = self.task.add([record, position, reason], content, retry);
+        if let Some((key, id)) = key.zip(id).filter(|_| retry != Retry::Never) {
             self.await_row(key, id);
         }
     }
 
     /// Makes an entry the latest of its key.
     fn await_row(&mut self, key: u64, id: EntryId) {
-        let Some(awaited) = &mut self.awaited else { return };
+        let Some(awaited) = &mut self.awaited else { return self.refused_early.push((key, id)) };
         if let Some(earlier) = awaited.insert(key, Awaited { id, attempt: None }).filter(|earlier| earlier.id != id) {
             self.task.change(Edit::SetRetry(earlier.id, Retry::Never));
         }

@@ -15,6 +15,7 @@ use crate::store::StoreError;
 const POLL: Duration = Duration::from_secs(1);
 /// The same while it lists none. Only another slot can then add any.
 const IDLE_POLL: Duration = Duration::from_secs(30);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two writes that no barrier waits for. It bounds the swaps that a flood of bad records causes.
 const WRITE_SPACING: Duration = Duration::from_millis(200);
 /// The interval at which lanes are woken while they hold acks, so that they can keep their roots from timing out.
@@ -100,8 +101,19 @@ impl Worker<'_> {
         let mut failures = 0;
         while self.keeper.check(self.log.update(operation).await, failures).await.is_none() {
             failures = failures.saturating_add(1);
+            self.try_refresh().await;
         }
         self.poll_at = self.poll_at.min(Instant::now() + POLL);
+    }
+
+    /// Reads the index again, but does not make a checkpoint wait long for that.
+    ///
+    /// This also follows each failure. While a master is down, a file that another slot has replaced gives an error, and
+    /// only the new index shows that it is not needed.
+    async fn try_refresh(&mut self) {
+        if let Ok(Err(error)) = tokio::time::timeout(REFRESH_TIMEOUT, self.log.refresh()).await {
+            tracing::debug!(%error, "cannot read the index of rejected records");
+        }
     }
 
     async fn apply_staged(&mut self, staged: Staged) {
@@ -126,6 +138,10 @@ impl Worker<'_> {
         }
         if let Some(resumption) = &keeper.0.resumption {
             self.replace(resumption);
+            // The first checkpoint has the rows that a repeated commit refuses.
+            for (stored_name, _) in self.log.index().shelves.iter().filter(|(_, shelf)| shelf.is_writing) {
+                keeper.change(stored_name, usize::MAX, Edit::SetWriting(false));
+            }
         }
 
         self.publish_room();
@@ -237,10 +253,7 @@ impl Worker<'_> {
             return;
         }
 
-        // A checkpoint must not wait for a read that nothing needs, so this is not repeated.
-        if let Ok(Err(error)) = tokio::time::timeout(POLL, self.log.refresh()).await {
-            tracing::debug!(%error, "cannot read the index of rejected records");
-        }
+        self.try_refresh().await;
 
         let now = self.keeper.now().micros();
         let limit = self.keeper.0.settings.limit;
@@ -289,7 +302,7 @@ impl Worker<'_> {
             match keeper.check(self.log.entries(&page).await, 1).await {
                 Some(Some(entries)) => queue.visit(&page, purpose, entries),
                 Some(None) => self.forget(&[page]).await,
-                None => {}
+                None => self.try_refresh().await,
             }
         }
 

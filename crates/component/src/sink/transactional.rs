@@ -204,7 +204,9 @@ impl Driver {
         self.link.progress().staged = Some(section);
         self.link.lane.notify();
 
-        let rows = std::mem::take(&mut state.open);
+        let mut rows = std::mem::take(&mut state.open);
+        let published = self.link.published_chunks.load(std::sync::atomic::Ordering::Relaxed);
+        rows.staged_chunks = Some(published + rows.chunks as u64);
         state.machine.on_barrier(checkpoint, (output, rows), state.stager.has_files(checkpoint));
         Ok(())
     }

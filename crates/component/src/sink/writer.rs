@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -96,6 +96,9 @@ pub(super) enum Message {
 pub struct Progress {
     /// The number of chunks that have been committed. For a transactional sink, the number that have been written.
     pub chunks: usize,
+    /// For a transactional sink, the number of chunks since its start whose checkpoint it has committed, if that has
+    /// risen. It refuses none of their rows any more.
+    pub settled: Option<u64>,
     /// The rows that the sink has refused.
     pub rejected: Vec<RefusedRow>,
     /// The time spent in the sink's calls.
@@ -132,6 +135,8 @@ pub struct Link {
     pub defers: bool,
     /// The rows that the task is retrying.
     pub retried: RetriedRows,
+    /// The sum of all values of [`Progress::chunks`]. Only the writer uses it.
+    pub published_chunks: AtomicU64,
 }
 
 impl Link {
@@ -308,6 +313,8 @@ pub(super) struct Open {
     pub bytes: usize,
     pub refused: usize,
     pub rejected: Vec<RefusedRow>,
+    /// Set once the rows are staged, to the number of chunks that the task has written until then.
+    pub staged_chunks: Option<u64>,
     waited: Duration,
 }
 
@@ -444,7 +451,9 @@ impl Driver {
     /// Hands the finished chunks and the rejected rows of `open` to the lane.
     pub(super) fn publish(&self, open: &mut Open, busy: Duration) {
         let mut progress = self.link.progress();
+        self.link.published_chunks.fetch_add(open.chunks as u64, Ordering::Relaxed);
         progress.chunks += std::mem::take(&mut open.chunks);
+        progress.settled = open.staged_chunks.or(progress.settled);
         progress.rejected.append(&mut open.rejected);
         progress.busy_ns += nanos(busy);
         drop(progress);

@@ -14,6 +14,7 @@ use super::intake::{Cursor, Times};
 use super::task::{BatchEnd, Task};
 use super::{RecordBatch, Rewind};
 use crate::api::SpoutContext;
+use crate::checkpoint::Rewindable as _;
 use crate::health::HealthReporter;
 use crate::rejected::{Keeper, Offers, Ticket};
 
@@ -187,9 +188,8 @@ impl Task {
             return false;
         };
 
-        // Only a checkpoint makes room, and none can pass a replay or an open transaction.
-        let delays_barrier =
-            self.limits.is_some() || self.barrier.as_ref().is_some_and(|barrier| !barrier.in_transaction.is_empty());
+        // Only a checkpoint makes room, and none can pass a replay, a first load or an open transaction.
+        let delays_barrier = self.limits.is_some() || self.open_transaction().is_some();
         kept.keeper().is_memory_full() || kept.keeper().is_store_full() && !delays_barrier
     }
 

@@ -206,7 +206,7 @@ impl StoreError {
                  empty targets; in a pipeline, --rebuild computes the state again from the history or names another \
                  way, while --reset of the bolt counts from zero, without the earlier rows"
             }
-            codes::REJECTED_UNAVAILABLE => "leave out --component to list the components that have records",
+            codes::REJECTED_UNAVAILABLE => "check the folder of --state, and leave out --component to list all",
             codes::NO_CHECKPOINT => {
                 "check the name or path; a topology must have checkpoints turned on, and must have taken one"
             }

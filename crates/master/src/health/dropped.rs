@@ -16,6 +16,7 @@ use squall_types::{Message, codes};
 use super::progress::after_colon;
 use crate::health::issues::amber;
 use crate::soft_state::{ComponentProgress, Count, VersionProgress, View};
+use crate::stores::rejected::index_of;
 
 /// Dropped rows are reported for this long after the last one.
 const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
@@ -27,24 +28,21 @@ pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v
     drops.into_iter().map(|(cause, next_step)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step)).collect()
 }
 
-/// Returns an issue for each component that has recently added records to the store of rejected ones.
-pub(super) fn kept(topology: &Deployed, progress: &VersionProgress) -> Vec<v1::Concern> {
-    let checked = topology.shape().checked();
+/// Returns an issue for each component whose rejected records the store keeps. A finished topology has [`saved`] them.
+pub(super) fn kept(state: &State, topology: &Deployed, progress: Option<&VersionProgress>) -> Vec<v1::Concern> {
     let name = topology.name();
+    let Ok((index, _)) = index_of(state, name) else { return Vec::new() };
     let mut concerns = Vec::new();
 
-    for (index, component) in checked.components().iter().enumerate().filter(|_| keeps_rejected(checked)) {
-        let Some(it) = progress.components.get(component.id.as_str()) else { continue };
-        let Count { total, since } = it.rejected;
-        if since.is_some_and(|since| since < SHOWN_FOR) && !reaches_sink(checked, index, "rejected") {
-            let id = declared_name(checked, component.id.as_str());
-            concerns.push(amber(
-                format!("topology {name}"),
-                codes::RECORDS_KEPT,
-                format!("{id} has rejected {total} record(s){}", after_colon(&it.last_rejection)),
-                format!("squall rejected {name} lists the kept records by cause, and can resend them"),
-            ));
-        }
+    for shelf in index.shelves.values().filter(|shelf| shelf.records() > 0 && !topology.is_finished()) {
+        let measured = progress.and_then(|progress| progress.components.get(shelf.component.as_str()));
+        let reason = measured.map_or_default(|it| after_colon(&it.last_rejection));
+        concerns.push(amber(
+            format!("topology {name}"),
+            codes::RECORDS_KEPT,
+            format!("{} has rejected {} record(s){reason}", shelf.name(), shelf.records()),
+            format!("squall rejected {name} lists them by cause; resend or discard them"),
+        ));
     }
     concerns
 }
@@ -80,12 +78,28 @@ pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
 fn last_issues(topology: &Deployed, view: &View) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     if let Some(progress) = view.progress_of(topology) {
-        let issues = concerns(topology, progress).into_iter().chain(kept(topology, progress));
-        pairs.extend(issues.map(|it| (it.cause, it.next_step)));
+        pairs.extend(concerns(topology, progress).into_iter().map(|it| (it.cause, it.next_step)));
+        pairs.extend(last_rejections(topology, progress));
         // Save the components' own issues too, such as late rows, because they disappear when the slots stop.
         for (id, component) in &progress.components {
             let id = declared_name(topology.shape().checked(), id);
             pairs.extend(component.issues.iter().map(|it| (format!("{id}: {}", it.cause), it.next_step.clone())));
+        }
+    }
+    pairs
+}
+
+/// Returns the cause and the next step for each component that has added records to the store of rejected ones.
+fn last_rejections(topology: &Deployed, progress: &VersionProgress) -> Vec<(String, String)> {
+    let checked = topology.shape().checked();
+    let mut pairs = Vec::new();
+
+    for (index, component) in checked.components().iter().enumerate().filter(|_| keeps_rejected(checked)) {
+        let Some(it) = progress.components.get(component.id.as_str()) else { continue };
+        if it.rejected.total > 0 && !reaches_sink(checked, index, "rejected") {
+            let id = declared_name(checked, component.id.as_str());
+            let cause = format!("{id} has rejected {} record(s){}", it.rejected.total, after_colon(&it.last_rejection));
+            pairs.push((cause, format!("squall rejected {} lists them by cause", topology.name())));
         }
     }
     pairs

@@ -14,7 +14,7 @@ pub(crate) mod old_default;
 pub(crate) mod opening;
 pub(crate) mod outdated;
 pub(crate) mod progress;
-mod rejected;
+pub(crate) mod rejected;
 mod restored;
 pub(crate) mod rollouts;
 pub(crate) mod shortfall;
@@ -72,10 +72,10 @@ pub(crate) fn topology_issues(
     for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
         concerns.extend(silence::concern(topology, view));
         concerns.extend(dropped::saved(state, topology, sees_rows));
+        concerns.extend(dropped::kept(state, topology, view.progress_of(topology)));
         concerns.extend(rejected::concerns(state, topology));
         if let Some(measured) = view.progress_of(topology) {
             concerns.extend(dropped::concerns(topology, measured));
-            concerns.extend(dropped::kept(topology, measured));
             concerns.extend(progress::lag(topology, measured));
         }
     }

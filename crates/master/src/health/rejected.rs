@@ -2,7 +2,7 @@
 
 use squall_control::{Deployed, State};
 use squall_proto::v1;
-use squall_types::rejected::{Index, KEEPING, Keeping, LossKind};
+use squall_types::rejected::{Index, KEEPING, Keeping, LossKind, Shelf};
 use squall_types::{Timestamp, codes};
 
 use crate::health::issues::{amber, red};
@@ -13,6 +13,22 @@ pub(super) fn concerns(state: &State, topology: &Deployed) -> Vec<v1::Concern> {
     let Ok((index, _)) = index_of(state, topology.name()) else { return Vec::new() };
     let keeping = KEEPING.get(&topology.shape().checked().topology().config);
     of_index(topology.name().as_str(), &index, keeping)
+}
+
+/// Returns the reason to refuse the kill of a topology that keeps rejected records, and the next step.
+pub(crate) fn kill_obstacle(state: &State, topology: &Deployed) -> Option<(String, String)> {
+    let name = topology.name();
+    let (index, _) = index_of(state, name).ok()?;
+    let records: u64 = index.shelves.values().map(Shelf::records).sum();
+
+    (records > 0).then(|| {
+        let cause = format!("{name} keeps {records} rejected record(s), which a kill would delete");
+        let next_step = format!(
+            "see them with `squall rejected {name}`, and resend or discard them; or delete them with \
+             `squall kill {name} --after 0s`"
+        );
+        (cause, next_step)
+    })
 }
 
 fn of_index(name: &str, index: &Index, keeping: Option<Keeping>) -> Vec<v1::Concern> {
@@ -29,8 +45,8 @@ fn of_index(name: &str, index: &Index, keeping: Option<Keeping>) -> Vec<v1::Conc
                 codes::LOSS_NOT_ACCEPTED,
                 format!("{component} has lost {count} or more, last at {at}: they left its input before it read them"),
                 format!(
-                    "keep the input for longer; squall logs {name} has the details, and squall accept-loss {name} ends \
-                     this issue"
+                    "keep the input for longer, and see the details with `squall logs {name}`; to accept the loss, run \
+                     `squall accept-loss {name}`"
                 ),
             ));
         }
@@ -68,14 +84,14 @@ fn overflow(name: &str, index: &Index, keeping: Option<Keeping>) -> Option<v1::C
         return Some(amber(subject, codes::REJECTED_STORE_FULL, cause, make_room));
     }
 
-    let accept = format!("squall accept-loss {name} continues without the lost records");
+    let accept = format!("to continue without the lost records, run `squall accept-loss {name}`");
     let next_step = if full.is_some() { format!("{make_room}; {accept}") } else { accept };
     Some(red(subject, codes::REJECTED_STORE_FULL, cause, next_step))
 }
 
 #[cfg(test)]
 mod tests {
-    use squall_types::rejected::{FileId, Page, Shelf};
+    use squall_types::rejected::{FileId, Page};
 
     use super::*;
 

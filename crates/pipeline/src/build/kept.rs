@@ -82,6 +82,7 @@ impl Builder<'_> {
         if let Kind::Sink { connector, .. } = &component.kind {
             let output = self.output_of(component, connector.as_ref());
             let columns = &self.pipeline.schema_of(component).columns;
+            resend.is_net = output.is_net;
             match output.writes {
                 Writes::Appends | Writes::Final => {}
                 Writes::Upserts => resend.key = Some(output.key.iter().map(|it| columns[*it].name.clone()).collect()),

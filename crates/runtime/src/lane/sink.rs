@@ -387,6 +387,7 @@ impl Lane<SinkHead> {
         let keeper = info.task_keeper().map(|task| SinkKeeper::new(task, self.head.parts.schemas.clone()));
         let link = Arc::new(Link {
             defers,
+            published_chunks: Default::default(),
             retried: keeper.as_ref().map_or_default(SinkKeeper::retried),
             lane: self.transfer.mailbox.clone(),
             health: metrics.health(info),
@@ -418,23 +419,27 @@ impl Lane<SinkHead> {
     /// Acks the chunks that a task has committed, and emits their rejected rows.
     pub(super) async fn ack_committed(&mut self, index: usize) {
         let (task, now_ns) = (&mut self.head.tasks[index], self.chain.now_ns());
-        let Progress { chunks, mut rejected, busy_ns, failed, .. } = {
+        let Progress { chunks, settled, mut rejected, busy_ns, failed, .. } = {
             let mut progress = task.link.progress();
             let (retrying, failed, staged) = (progress.retrying, progress.failed, progress.staged.take());
             let next = Progress { retrying, failed, staged, target: progress.target.take(), ..Progress::default() };
             std::mem::replace(&mut *progress, next)
         };
         task.failed = failed;
+        if let Some(keeper) = &mut task.keeper {
+            // A transactional sink can refuse a row until it commits, long after it has written the chunk.
+            let settled = if task.transactional { settled } else { Some(keeper.settled() + chunks as u64) };
+            if keeper.settle(settled, &rejected) {
+                self.checkpoints.iter().for_each(|checkpoints| checkpoints.participant.mark_changed());
+            }
+            rejected.retain(|row| !row.is_retry);
+        }
         if chunks == 0 && rejected.is_empty() {
             self.chain.nodes[0].metrics.tasks()[index].busy_ns += busy_ns;
             return;
         }
         task.committed_ns = now_ns;
         task.health.clear();
-        if let Some(keeper) = &mut task.keeper {
-            keeper.settle(chunks, &rejected);
-            rejected.retain(|row| !row.is_retry);
-        }
         let (mut anchors, mut rows) = (Vec::new(), 0);
         {
             let metrics = &mut self.chain.nodes[0].metrics.tasks()[index];

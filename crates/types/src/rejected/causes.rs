@@ -12,7 +12,7 @@ const OTHER_CAUSES: &str = "other causes";
 /// The entries of one component that have the same cause, and the same obstacle to a resend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
-    /// The reason, without the values that it quotes.
+    /// The first line of the reason. If the entries differ in the values that it quotes, it has `…` for those.
     pub cause: String,
     /// The reason why the latest request has not resent them.
     pub obstacle: Option<String>,
@@ -38,9 +38,15 @@ impl Causes {
             key = (OTHER_CAUSES.to_owned(), None);
         }
 
+        let line = entry.reason.lines().next().unwrap_or_default();
+        let line = &line[..line.floor_char_boundary(MAX_CAUSE_BYTES)];
+        if let Some(group) = self.0.get_mut(&key).filter(|group| group.cause != line) {
+            group.cause.clone_from(&key.0);
+        }
+
         let at = entry.id.at;
-        let group = self.0.entry(key).or_insert_with_key(|(cause, obstacle)| Cause {
-            cause: cause.clone(),
+        let group = self.0.entry(key).or_insert_with_key(|(_, obstacle)| Cause {
+            cause: line.to_owned(),
             obstacle: obstacle.clone(),
             records: 0,
             awaited: 0,

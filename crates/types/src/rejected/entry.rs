@@ -181,6 +181,8 @@ pub enum Edit {
         /// The time, in Unix microseconds.
         at: i64,
     },
+    /// Sets [`Shelf::is_writing`](super::Shelf::is_writing).
+    SetWriting(bool),
 }
 
 impl Edit {
@@ -193,7 +195,7 @@ impl Edit {
                 entry.obstacle.clone_from(obstacle);
             }
             Self::SetRetry(_, retry) => entry.retry = *retry,
-            Self::Add(_) | Self::Replace { .. } | Self::Lose { .. } => {}
+            Self::Add(_) | Self::Replace { .. } | Self::Lose { .. } | Self::SetWriting(_) => {}
         }
         true
     }

@@ -108,6 +108,8 @@ pub struct Shelf {
     pub pages: Vec<Page>,
     /// The losses that nobody has accepted.
     pub losses: BTreeMap<LossKind, Loss>,
+    /// Whether a sink has taken resent rows that its target may still refuse.
+    pub is_writing: bool,
 }
 
 impl Shelf {
@@ -126,9 +128,9 @@ impl Shelf {
         self.pages.iter().map(|page| page.awaited).sum()
     }
 
-    /// Returns `true` if an entry has yet to answer the latest request.
+    /// Returns `true` if an entry has yet to answer the latest request, or may come back.
     pub fn is_resending(&self) -> bool {
-        self.pages.iter().any(|page| page.answered < self.request)
+        self.is_writing || self.pages.iter().any(|page| page.answered < self.request)
     }
 
     /// Counts lost records.

@@ -37,6 +37,8 @@ pub struct Resend {
     pub has_windows: bool,
     /// For a sink whose rows replace earlier ones, the columns that identify a row.
     pub key: Option<Vec<String>>,
+    /// Whether such a sink gets at most one row for each key in a checkpoint.
+    pub is_net: bool,
 }
 
 impl Resend {

@@ -61,6 +61,7 @@ fn rejected_records_are_kept_and_losses_are_red() {
     let shop = Shop { site: Site::start(1), postgres: Postgres::start(), redis: Broker::redis() };
 
     a_sink_with_a_key_retries_the_latest_row_of_each(&shop);
+    a_row_that_its_own_commit_replaces_is_not_retried(&shop);
     records_outlive_their_slot_and_are_resent_once(&shop);
     lost_input_is_red_until_it_is_accepted(&shop);
 }
@@ -93,6 +94,23 @@ fn a_sink_with_a_key_retries_the_latest_row_of_each(shop: &Shop) {
     shop.site.run("kill totals --wait").expect(0, "");
 }
 
+fn a_row_that_its_own_commit_replaces_is_not_retried(shop: &Shop) {
+    shop.postgres.psql("CREATE TABLE latest (id int PRIMARY KEY, amount smallint)");
+    let source = shop.file("latest", "int");
+    for (id, amount) in [(1, "70000"), (2, "70000"), (1, "5")] {
+        shop.pay("latest", id, amount);
+    }
+    let sink = shop.table("latest", "input = 'pay', key = ['id']");
+    shop.apply("latest", &format!("source.pay = {source}\nsink.out = {sink}"));
+    assert_eq!(shop.await_kept("latest", 2)["components"][0]["awaited"], 1);
+
+    shop.postgres.psql("ALTER TABLE latest ALTER amount TYPE int");
+    shop.site.run("rejected latest --resend").expect(1, "");
+    shop.await_kept("latest", 1);
+    shop.await_rows("SELECT string_agg(id || '=' || amount, ' ' ORDER BY id) FROM latest", "1=5 2=70000");
+    shop.site.run("kill latest --after 0s --wait").expect(0, "");
+}
+
 fn records_outlive_their_slot_and_are_resent_once(shop: &Shop) {
     shop.postgres.psql("CREATE TABLE copies (id int, amount float8 CONSTRAINT small CHECK (amount < 100))");
     let apply = |amount: &str| {
@@ -114,6 +132,7 @@ fn records_outlive_their_slot_and_are_resent_once(shop: &Shop) {
     shop.await_rows(rows, "1 5");
     assert_eq!(shop.site.run("rejected copies --print").stdout.lines().count(), 3);
 
+    shop.site.run("rejected copies --resend --component out").expect(1, "1 are kept now");
     shop.postgres.psql("ALTER TABLE copies DROP CONSTRAINT small");
     shop.site.run("rejected copies --resend --component out").expect(0, "requested 1 record(s); 0 are kept now");
     apply("float");
@@ -121,7 +140,8 @@ fn records_outlive_their_slot_and_are_resent_once(shop: &Shop) {
         shop.site.run("rejected copies --resend").expect(1, "1 are kept now");
         shop.await_rows(rows, "1 2 3 5");
     }
-    shop.site.run("kill copies --wait").expect(0, "");
+    shop.site.run("kill copies --wait").expect(1, "SQ8044");
+    shop.site.run("kill copies --after 0s --wait").expect(0, "");
 }
 
 fn lost_input_is_red_until_it_is_accepted(shop: &Shop) {
@@ -143,4 +163,28 @@ fn lost_input_is_red_until_it_is_accepted(shop: &Shop) {
     shop.site.run("accept-loss trimmed").expect(0, "accepted the loss of 2 record(s)");
     shop.await_issue("SQ8049", false);
     shop.await_kept("trimmed", 1);
+}
+
+/// Each slot replaces files that the others have listed. With a master down, reading such a file is an error.
+#[test]
+fn a_spread_pipeline_keeps_rejecting_after_it_loses_a_node() {
+    let mut site = Site::start(3);
+    site.write(
+        "spread.toml",
+        "name = 'spread'
+        parallelism = 3
+        source.n = { type = 'generator', rate = 300, fields.n = { type = 'sequence' } }
+        bolt.q.sql = 'SELECT 1 / (n % 2) AS x FROM n'
+        bolt.counted.sql = 'SELECT count(*) AS n FROM q'
+        result.total.input = 'counted'",
+    );
+    site.run("apply spread.toml").expect(0, "");
+    let await_more = |site: &Site, than: u64| {
+        let listing = site.until("rejected spread", |it| it["records"].as_u64() > Some(than));
+        listing["records"].as_u64().unwrap()
+    };
+
+    let before = await_more(&site, 100);
+    site.unplug(3);
+    await_more(&site, before + 3_000);
 }

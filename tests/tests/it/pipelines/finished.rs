@@ -69,7 +69,7 @@ fn a_finished_topology_frees_its_slots_and_keeps_its_results() {
     assert!(text(&["why", "alerting"]).contains("has finished"));
     cluster.json(&["savepoint", "alerting", "--to", cluster.folder().join("savepoint").to_str().unwrap()]).unwrap();
     cluster.json(&["rebalance", "alerting", "--evenly", "--wait"]).unwrap();
-    cluster.json(&["kill", "alerting", "--wait"]).unwrap();
+    cluster.json(&["kill", "alerting", "--after", "0s", "--wait"]).unwrap();
     assert_eq!(cluster.json(&["status"]).unwrap()["health"], "green");
 }
 

@@ -21,11 +21,11 @@ pub struct Folder(Log);
 impl Folder {
     /// Opens the folder of the pipeline `name`. To change it, no run may be using it.
     pub async fn open(path: &Path, name: &str, changes: bool) -> Result<Self, CliError> {
-        // Unlike `open`, this creates no folder for a mistyped path.
-        let mut store = DirectoryStore::observe(path)?;
-        if changes {
-            store = DirectoryStore::open(path)?;
+        if !path.join("lock").is_file() {
+            let error = StoreError::permanent(format!("{} is not the state folder of a run", path.display()));
+            return Err(error.with_code(codes::REJECTED_UNAVAILABLE).into());
         }
+        let store = if changes { DirectoryStore::open(path)? } else { DirectoryStore::observe(path)? };
 
         let log = Log::open(Arc::new(store.clone())).await?;
         if *log.index() != Index::default() {

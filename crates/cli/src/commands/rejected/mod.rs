@@ -115,12 +115,18 @@ async fn run_in_folder(args: &RejectedArgs, mut folder: Folder, output: Output) 
 
 /// Runs `squall accept-loss`.
 pub async fn accept_loss(args: &AcceptLossArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let mut is_full = false;
     let records = match &args.state {
         Some(path) => Folder::open(path, &args.name, true).await?.accept_losses().await?,
         None => {
             let request = &v1::AcceptLossRequest { topology: args.name.clone() };
             let call = |link| async move { RejectedClient::new(link).accept_loss(request.clone()).await };
-            session.client.ask(call).await?.records
+            let records = session.client.ask(call).await?.records;
+
+            let all = v1::RejectedSelection { topology: args.name.clone(), component: String::new() };
+            let store = list(&mut session.client, &all, true).await?;
+            is_full = store.limit > 0 && store.bytes >= store.limit;
+            records
         }
     };
 
@@ -128,6 +134,11 @@ pub async fn accept_loss(args: &AcceptLossArgs, session: &mut Session) -> Result
         write(&format!("{}\n", json!({ "accepted": records })))?;
     } else {
         write(&format!("accepted the loss of {} record(s)\n", Grouped(records)))?;
+    }
+    if is_full {
+        write_stderr(
+            "warning: the store is full, so further rejected records are dropped until you resend or discard some\n",
+        );
     }
     Ok(ExitCode::SUCCESS)
 }

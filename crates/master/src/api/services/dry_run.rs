@@ -118,6 +118,7 @@ fn planned(
         if let Some(topology) = state.topology(&name) {
             (ends, costs) = (ended(topology, "its topology is killed"), vec![costs::kill(topology)]);
             uncommitted = Uncommitted::of(state, view, topology).map(|it| it.concern(topology));
+            costs.extend(crate::health::rejected::kill_obstacle(state, topology).map(|(cause, _)| cause));
         }
         // The preview shows the state after the topology's removal.
         apply(&mut changed, Command::FinishKill(name), second, at)?;

@@ -1,12 +1,14 @@
-//! Kills a topology, unless that could lose output that is only in its checkpoints.
+//! Kills a topology, unless that could lose output that is only in its checkpoints, or rejected records.
 
 use std::time::Duration;
 
 use squall_control::{Command, Deployed, Outcome};
 use squall_types::cluster::TopologyName;
+use squall_types::codes;
 
-use crate::api::fault::Answer;
+use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
+use crate::health::rejected::kill_obstacle;
 use crate::health::uncommitted::Uncommitted;
 
 /// Kills a topology. A wait of zero forces the kill.
@@ -26,6 +28,15 @@ pub(super) async fn kill(
         let topology = state.topology(&name).filter(|_| !is_repeated);
         if let Some(uncommitted) = topology.and_then(|topology| Uncommitted::of(&state, &view, topology)) {
             return Err(uncommitted.refusal());
+        }
+    }
+    if !is_forced {
+        let now = core.cluster_time();
+        let state = core.read();
+        let is_repeated = matches!(state.answered(meta.request, now), Ok(Some(_)));
+        let topology = state.topology(&name).filter(|_| !is_repeated);
+        if let Some((cause, next_step)) = topology.and_then(|topology| kill_obstacle(&state, topology)) {
+            return Err(Fault::new(tonic::Code::FailedPrecondition, codes::KILL_DELETES_REJECTED, cause, next_step));
         }
     }
     let outcome = core.decide(meta, Command::Kill { name: name.clone(), wait }).await?;

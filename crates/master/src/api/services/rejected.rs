@@ -47,10 +47,8 @@ impl RejectedService {
         if !component.is_empty() && !names.contains(&component.as_str()) {
             names.sort_unstable();
             names.dedup();
-            return Err(Fault::field(
-                "component",
-                format!("{topology} has no {component:?}, only {}", names.join(", ")),
-            ));
+            let cause = format!("{topology} has no {component:?}, only {}", names.join(", "));
+            return Err(refusal(cause, "name one of those, or no component".to_owned()));
         }
         Ok(Selection { topology, component })
     }
@@ -62,8 +60,18 @@ impl RejectedService {
             return Ok(None);
         };
 
-        let entries = self.entries(&selection.topology, page).await?;
+        let entries = match self.entries(&selection.topology, page).await {
+            Ok(entries) => entries,
+            // While a master is down, reading a file that a slot has just replaced gives an error.
+            Err(_) if !self.lists(&selection.topology, page) => Vec::new(),
+            Err(fault) => return Err(fault),
+        };
         Ok(Some((shelf.name().to_owned(), walk.unseen(entries))))
+    }
+
+    /// Returns `true` if the current index has a page.
+    fn lists(&self, topology: &TopologyName, page: &Page) -> bool {
+        index_of(&self.0.read(), topology).is_ok_and(|(index, _)| index.files().any(|file| file == page.file))
     }
 
     /// Returns the entries of a page, or none if a slot has replaced it since.
@@ -116,7 +124,7 @@ fn draft(
     let Some(slot) = topology.slots().next() else {
         return Err(refusal(
             format!("{name} has finished or has no slot, so its rejected records can only be read"),
-            format!("start it again with `squall apply --rebuild`, or remove it and them with `squall kill {name}`"),
+            format!("apply its file with --rebuild, or remove it and them with `squall kill {name} --after 0s`"),
         ));
     };
     let scope = CellScope { worker: slot.worker.clone(), topology: name.clone(), store_id: topology.store_id() };
@@ -130,6 +138,16 @@ fn deployed<'a>(state: &'a State, name: &TopologyName) -> Answer<&'a Deployed> {
 
 fn limit_of(topology: &Deployed) -> Option<u64> {
     KEEPING.get(&topology.shape().checked().topology().config).map(|keeping| keeping.limit)
+}
+
+/// Refuses a caller that has asked not to be shown rows.
+fn require_rows<T>(request: &Request<T>) -> Answer<()> {
+    if read::context(request)?.sees_rows() {
+        return Ok(());
+    }
+
+    let cause = "rejected records and their causes quote rows, which this request asks to hide";
+    Err(refusal(cause.to_owned(), "unset SQUALL_HIDE_ROWS".to_owned()))
 }
 
 fn refusal(cause: String, next_step: String) -> Fault {
@@ -148,6 +166,9 @@ impl Rejected for RejectedService {
         &self,
         request: Request<v1::ListRejectedRequest>,
     ) -> Result<Response<v1::ListRejectedResponse>, Status> {
+        if !request.get_ref().without_causes {
+            require_rows(&request)?;
+        }
         let v1::ListRejectedRequest { selection, without_causes } = request.into_inner();
         let selection = self.select(selection.ok_or_else(|| Fault::field("selection", "required"))?).await?;
 
@@ -170,6 +191,7 @@ impl Rejected for RejectedService {
     }
 
     async fn read(&self, request: Request<v1::RejectedSelection>) -> Result<Response<Self::ReadStream>, Status> {
+        require_rows(&request)?;
         let selection = self.select(request.into_inner()).await?;
 
         let step = |(service, selection, mut walk): (Self, Selection, Walk)| async move {
