@@ -588,8 +588,9 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn open_transaction(&mut self) -> Option<u64> {
-        // With acks, a source saves the position of its acked rows, so a barrier waits for nothing that it has read.
-        self.spout.rewindable().filter(|_| self.ledger.is_none())?.open_transaction()
+        // With acks, a source saves the position of its acked rows, so a checkpoint waits for nothing that it has read.
+        let keeps_acks = self.ledger.is_some() && self.info().checkpoints;
+        self.spout.rewindable().filter(|_| !keeps_acks)?.open_transaction()
     }
 
     fn hold(&mut self) -> bool {
