@@ -42,7 +42,16 @@ pub mod generator;
 pub mod http;
 #[cfg(feature = "http-ingest")]
 pub mod ingest;
-#[cfg(any(feature = "http-ingest", feature = "postgres", feature = "results", feature = "sse", feature = "websocket"))]
+#[cfg(any(
+    feature = "http-ingest",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "postgres",
+    feature = "redis",
+    feature = "results",
+    feature = "sse",
+    feature = "websocket"
+))]
 mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;

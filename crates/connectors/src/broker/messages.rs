@@ -2,13 +2,18 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use squall::{Column, DataType, OnError, RecordBatch, Timestamp, Value};
-use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions, SourceOptions};
+use squall::{Column, DataType, HealthReporter, RecordBatch, SourceSettings, Timestamp, Value};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, SchemaRegistryOptions, SourceOptions};
 
 use super::counted::Span;
 use crate::chunk::{self, Keys, MAX_MESSAGES, Message};
 use crate::connector::{OptionError, field_names, first_error};
+use crate::outage::Fault;
+
+/// The pause after a schema could not be fetched.
+const REGISTRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {
@@ -43,15 +48,16 @@ impl Columns<'_> {
         if errors.is_empty() { Ok(columns) } else { Err(errors) }
     }
 
-    pub(super) fn layout(&self, on_error: Option<OnError>, pushdown: &Pushdown) -> Result<Layout, OptionError> {
+    pub(super) fn layout(&self, settings: &SourceSettings, pushdown: &Pushdown) -> Result<Layout, OptionError> {
         let columns = self.check(Vec::new()).map_err(|mut errors| errors.swap_remove(0))?;
         Ok(Layout {
             fields: field_names(columns, self.key),
-            decoder: Decoder::for_source(self.decode, self.source().on_error(on_error), pushdown)
+            decoder: Decoder::for_source(self.decode, self.source().on_error(settings.explicit_on_error()), pushdown)
                 .map_err(first_error)?,
             max_record_size: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
             has_name: self.name.1.is_some(),
             has_timestamp: self.timestamp.is_some(),
+            has_arrival_times: settings.arrival_field.is_some(),
         })
     }
 }
@@ -63,6 +69,8 @@ pub(super) struct Layout {
     max_record_size: usize,
     has_name: bool,
     has_timestamp: bool,
+    /// Whether the runtime adds an arrival time to each row.
+    pub has_arrival_times: bool,
 }
 
 /// Consecutive messages.
@@ -155,9 +163,30 @@ impl Chunk {
         self.messages.memory(self.layout.fields.len())
     }
 
-    /// Fetches the schemas that [`decode`](Self::decode) needs. Blocks. After an error, the chunk must be held.
-    pub(super) fn prepare(&self) -> Result<(), RegistryError> {
-        self.messages.prepare(&self.layout.decoder, Keys::default())
+    /// Fetches the schemas that [`decode`](Self::decode) needs, and retries until it has them.
+    pub(super) async fn prepared(mut self, health: &HealthReporter) -> Result<Self, Fault> {
+        let mut has_failed = false;
+        while self.layout.decoder.needs_preparing() && !self.is_empty() {
+            let load = move || (self.messages.prepare(&self.layout.decoder, Keys::default()), self);
+            let loaded = tokio::task::spawn_blocking(load).await;
+            let (result, returned) = loaded.map_err(|error| Fault::local(error.to_string()))?;
+            self = returned;
+
+            match result {
+                Ok(()) => {
+                    health.prove();
+                    break;
+                }
+                Err(error) => Fault::from(error).report(health),
+            }
+            has_failed = true;
+            tokio::time::sleep(REGISTRY_PAUSE).await;
+        }
+
+        if has_failed {
+            health.clear();
+        }
+        Ok(self)
     }
 
     /// Returns the decoder of this chunk. Call this for a task's chunks in their order.

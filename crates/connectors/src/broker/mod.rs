@@ -5,21 +5,29 @@
 
 mod counted;
 mod first_load;
+#[cfg_attr(not(all(feature = "nats", feature = "redis")), allow(dead_code, reason = "some connectors are left out"))]
+mod history;
 mod message;
 mod messages;
 mod position;
 mod reader;
+#[cfg_attr(not(all(feature = "nats", feature = "redis")), allow(dead_code, reason = "some connectors are left out"))]
+mod replay;
 mod sink;
 mod source;
 mod watch;
 
 #[cfg(any(feature = "nats", feature = "redis"))]
 pub(crate) use counted::{MessageId, Span};
+pub(crate) use history::Replay;
+#[cfg(any(feature = "nats", feature = "redis"))]
+pub(crate) use history::with_next_step;
 #[cfg(feature = "redis")]
 pub(crate) use message::find_columns;
 pub(crate) use message::{Destination, Payload};
 pub(crate) use messages::{Chunk, Columns};
 pub(crate) use reader::{Backlog, IDLE, Session, Task};
+pub(crate) use replay::Feed;
 pub(crate) use sink::{Delivery, Outcome, Publisher, add_sink};
 pub(crate) use source::add_source;
 pub(crate) use watch::Watch;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::counted::{Counted, Span};
+use super::counted::{Counted, IdSet, Span};
 
 /// The place of a task after a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -18,6 +18,9 @@ pub(super) struct Position {
     /// `None` unless the task skips repeated messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counted: Option<Counted>,
+    /// In a [replay](super::replay), all messages that it has read. The other fields are then empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replayed: Option<IdSet>,
     /// The way through the chunk, if the task skips repeated messages.
     #[serde(skip)]
     pub steps: Option<Arc<Steps>>,
@@ -33,6 +36,24 @@ pub(super) struct Steps {
 }
 
 impl Position {
+    pub(super) fn in_replay(replayed: IdSet) -> Self {
+        Self { replayed: Some(replayed), ..Self::default() }
+    }
+
+    /// Returns `true` if the task has read nothing, or lists all that it has read.
+    pub(super) fn has_history(&self) -> bool {
+        self.counted.as_ref().map_or(self.chunk == 0, |counted| counted.history.is_some())
+    }
+
+    /// Adds the messages before this position to those of another task.
+    pub(super) fn add_to(&self, counted: &mut Counted) {
+        match &self.counted {
+            Some(own) => counted.inherit(own),
+            None if self.has_history() => {}
+            None => counted.history = None,
+        }
+    }
+
     /// Returns the position after the first `records` records of the chunk that ends here.
     ///
     /// A change event can give two records, and counts only with both. Repeating the first has no effect.
@@ -40,9 +61,12 @@ impl Position {
         let steps = self.steps.as_ref()?;
         let mut position = steps.start.clone();
 
-        let counted = position.counted.as_mut()?;
+        let ids = match &mut position.replayed {
+            Some(replayed) => replayed,
+            None => &mut position.counted.as_mut()?.ids,
+        };
         for (_, span) in steps.spans.iter().take_while(|(end, _)| *end <= records) {
-            counted.ids.insert(*span);
+            ids.insert(*span);
         }
         Some(position)
     }
@@ -58,6 +82,8 @@ enum Stored {
         cursor: Json,
         #[serde(default)]
         counted: Option<Counted>,
+        #[serde(default)]
+        replayed: Option<IdSet>,
     },
 }
 
@@ -65,7 +91,9 @@ impl From<Stored> for Position {
     fn from(stored: Stored) -> Self {
         match stored {
             Stored::Chunk(chunk) => Self { chunk, ..Self::default() },
-            Stored::Position { chunk, cursor, counted } => Self { chunk, cursor, counted, steps: None },
+            Stored::Position { chunk, cursor, counted, replayed } => {
+                Self { chunk, cursor, counted, replayed, steps: None }
+            }
         }
     }
 }

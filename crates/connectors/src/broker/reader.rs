@@ -28,7 +28,7 @@ use super::counted::{Counted, MessageId};
 use super::first_load::FirstLoad;
 use super::messages::Layout;
 use super::position::{Position, Steps};
-use super::{Chunk, Watch};
+use super::{Chunk, Feed, Replay, Watch};
 use crate::OnLoss;
 use crate::loss::Losses;
 use crate::outage::Fault;
@@ -40,7 +40,7 @@ pub(crate) const IDLE: Duration = Duration::from_millis(500);
 /// The time allowed for the last acknowledgements of a task that stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// A task stops reading at this many unacknowledged messages. With checkpoints, the runtime does not limit them.
 const MAX_UNACKED: usize = 1 << 18;
 /// The pause after a small chunk, for each span of IDs in its position.
@@ -69,6 +69,9 @@ pub(crate) trait Session: Sized + 'static {
     /// Whether the session uses [`Task::saved_cursors`].
     const NEEDS_SAVED_CURSORS: bool = false;
 
+    /// The option that names the consumer or group, if the session has an [`id_scope`](Self::id_scope).
+    const POSITION_OPTION: &str = "";
+
     /// Returns the server's name for messages.
     fn server(options: &Self::Options) -> String;
 
@@ -78,6 +81,17 @@ pub(crate) trait Session: Sized + 'static {
     /// then skip the repeats that the task [has counted](Task::has_counted).
     fn id_scope(_: &Self::Options) -> Option<String> {
         None
+    }
+
+    /// Checks that the server has the messages of a replay. Required with an [`id_scope`](Self::id_scope).
+    async fn check_history(_: &Self::Options, _: &Replay) -> Result<(), Fault> {
+        Err(no_history())
+    }
+
+    /// Passes the remaining messages of a replay to a feed, without any effect on the consumer or group. After an error
+    /// other than a [setup](Fault::is_setup) error, it is called again.
+    async fn replay(_: &Self::Options, _: &Feed) -> Result<(), Fault> {
+        Err(no_history())
     }
 
     async fn connect(options: &Self::Options, task: &Task) -> Result<Self, Fault>;
@@ -115,6 +129,10 @@ pub(crate) trait Session: Sized + 'static {
 
     /// Waits until the broker has the acknowledgements, and hands back the messages that were not processed.
     async fn close(self, unprocessed: &[Self::Receipt]) -> Result<(), Fault>;
+}
+
+fn no_history() -> Fault {
+    Fault::setup("the server keeps no history".to_owned())
 }
 
 /// The messages that a broker holds for all tasks of a source. A number that is unknown is 0.
@@ -181,6 +199,23 @@ impl Task {
         *self.confirmed.lock() = None;
         if let Some(counted) = &mut *self.counted.lock() {
             counted.ids = Default::default();
+            counted.history = None;
+        }
+    }
+
+    /// Records the first delivery of a message. If the source has passed it before, its history is no longer one range.
+    #[cfg(feature = "redis")]
+    pub(crate) fn check_order(&self, id: MessageId) {
+        if let Some(counted) = self.counted.lock().as_mut().filter(|counted| counted.has_confirmed(id)) {
+            counted.history = None;
+        }
+    }
+
+    /// Records the filter with which the broker selects the messages. A replay must use the same.
+    #[cfg(feature = "nats")]
+    pub(crate) fn set_selection(&self, selection: &str) {
+        if let Some(counted) = &mut *self.counted.lock() {
+            counted.select(selection);
         }
     }
 }
@@ -196,7 +231,7 @@ impl Task {
     fn forget_confirmed(&self) {
         let confirmed = self.confirmed.lock().take();
         if let Some((counted, end)) = self.counted.lock().as_mut().zip(confirmed) {
-            counted.ids.remove_before(end);
+            counted.confirm_before(end);
         }
     }
 
@@ -503,7 +538,8 @@ impl<S: Session> Reader<S> {
                 unacked.borrow_mut().push(number, receipts);
 
                 let is_small = chunk.is_small();
-                self.submit(self.prepared(chunk).await?, cursor, count);
+                // The leases of the messages are renewed while the chunk waits for its schemas.
+                self.submit(chunk.prepared(&self.shared.health).await?, cursor, count);
                 if is_small {
                     self.let_messages_gather().await;
                 }
@@ -539,7 +575,7 @@ impl<S: Session> Reader<S> {
         let number = self.position.borrow().chunk + 1;
         let before = self.position.replace(Position { chunk: number, cursor: cursor.clone(), ..Position::default() });
         let start = counted_before.map(|counted| Position { counted: Some(counted), ..before });
-        let mut position = Position { chunk: number, cursor, counted: counted.clone(), steps: None };
+        let mut position = Position { chunk: number, cursor, counted: counted.clone(), ..Position::default() };
         drop(counted);
 
         self.shared.queued.fetch_add(count, Relaxed);
@@ -565,29 +601,6 @@ impl<S: Session> Reader<S> {
         if pause >= MIN_PAUSE {
             sleep(pause.min(MAX_PAUSE)).await;
         }
-    }
-
-    /// Retries until a chunk can be decoded. The leases of its messages are renewed meanwhile.
-    async fn prepared(&self, mut chunk: Chunk) -> Result<Chunk, Fault> {
-        let (health, mut has_failed) = (&self.shared.health, false);
-        while self.layout.decoder.needs_preparing() && !chunk.is_empty() {
-            let loading = tokio::task::spawn_blocking(move || (chunk.prepare(), chunk)).await;
-            let (result, returned) = loading.map_err(|error| Fault::local(error.to_string()))?;
-            chunk = returned;
-            match result {
-                Ok(()) => {
-                    health.prove();
-                    break;
-                }
-                Err(error) => Fault::from(error).report(health),
-            }
-            has_failed = true;
-            sleep(PROBE_INTERVAL).await;
-        }
-        if has_failed {
-            health.clear();
-        }
-        Ok(chunk)
     }
 
     /// Acknowledges committed chunks, renews the lease of the others and measures the lag, until the task stops.

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value as Json;
 use squall::{
     Discovery, Next, ProblemKind, RecordBatch, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle,
-    SpoutContext, SpoutDeclarer, TopologyBuilder,
+    SpoutContext, SpoutDeclarer, Timestamp, TopologyBuilder,
 };
+use squall_component::source::ReplayedSplit;
 use squall_formats::Pushdown;
 use squall_formats::pool::{self, Jobs, Results};
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ use super::counted::Counted;
 use super::messages::Layout;
 use super::position::Position;
 use super::reader::{Control, Event, Reader, Shared};
+use super::replay::Replayer;
 use super::{Columns, Session, Task, Watch};
 use crate::connector::OptionError;
 use crate::loss::Losses;
@@ -41,7 +43,8 @@ pub(crate) fn add_source<'a, S: Session>(
     pushdown: &Pushdown,
     is_single_task: bool,
 ) -> Result<SpoutDeclarer<'a>, OptionError> {
-    let (options, layout) = (Arc::new(options), Arc::new(columns.layout(settings.explicit_on_error(), pushdown)?));
+    let options = Arc::new(options);
+    let layout = Arc::new(columns.layout(&settings, pushdown)?);
     let has_event_time = settings.event_time.is_some();
     let settings = settings.redecoder(layout.decoder.redecoder());
     Ok(topology.source(id, settings, move || BrokerSource::<S> {
@@ -50,6 +53,7 @@ pub(crate) fn add_source<'a, S: Session>(
         is_single_task,
         has_event_time,
         open: None,
+        replayer: None,
     }))
 }
 
@@ -59,6 +63,8 @@ struct BrokerSource<S: Session> {
     is_single_task: bool,
     has_event_time: bool,
     open: Option<Open>,
+    /// Takes the place of `open` in the instance that replays the history.
+    replayer: Option<Replayer<S>>,
 }
 
 struct Open {
@@ -107,6 +113,10 @@ impl<S: Session> Source for BrokerSource<S> {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        if let Some(replayer) = &mut self.replayer {
+            return replayer.open(context);
+        }
+
         let splits = if self.is_single_task { 1 } else { context.tasks() };
         let waker = context.waker();
         let (jobs, events) = pool::ordered(pool::budget(splits), move || waker.wake())?;
@@ -124,7 +134,7 @@ impl<S: Session> Source for BrokerSource<S> {
             is_loading: false.into(),
             cursor: Default::default(),
             saved: Default::default(),
-            counted: id_scope.map(Counted::new).into(),
+            counted: id_scope.map(|scope| Counted::new(scope, splits)).into(),
             confirmed: Default::default(),
             clock: context.clock(),
             logger: context.logger(),
@@ -160,22 +170,29 @@ impl<S: Session> Source for BrokerSource<S> {
 
         for (id, position) in positions {
             let Some(Ok(index)) = id.strip_prefix(SPLIT_PREFIX).map(str::parse) else { continue };
-            put(&mut open.saved, index, position.cursor);
-
-            if let Some((own, saved)) = open.shared.task.counted.lock().as_mut().zip(position.counted) {
-                own.inherit(&saved);
+            if let Some(own) = &mut *open.shared.task.counted.lock() {
+                position.add_to(own);
             }
+            put(&mut open.saved, index, position.cursor);
         }
     }
 
     fn discover(&mut self) -> Result<Discovery<Position>> {
+        if let Some(replayer) = &mut self.replayer {
+            return replayer.discover();
+        }
+
         let splits = self.open.as_ref().ok_or("the source is not open")?.splits;
         let split = |task| Split::new(format!("{SPLIT_PREFIX}{task}"), Position::default()).ordinal(task);
         Ok(Discovery::complete((0..splits).map(split).collect()))
     }
 
     /// Connects only now, because a migrating task opens while its predecessor still uses the broker.
-    fn assign(&mut self, split: SplitHandle, _: &str, from: Position) -> Result {
+    fn assign(&mut self, split: SplitHandle, id: &str, from: Position) -> Result {
+        if let Some(replayer) = &mut self.replayer {
+            return replayer.assign(split, id, from);
+        }
+
         let open = self.open.as_mut().ok_or("the source is not open")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         open.shared.health.begin_opening();
@@ -194,7 +211,7 @@ impl<S: Session> Source for BrokerSource<S> {
         let jobs = open.jobs.take().ok_or("cannot start the source's reader; restart the task")?;
 
         // The next checkpoint lacks the positions of tasks that a rescale has removed, so this one must replace them.
-        let counted = task.counted.lock().clone().filter(|counted| !counted.ids.spans().is_empty());
+        let counted = task.counted.lock().clone().filter(|counted| !counted.is_unused());
         if counted.is_some() && counted != from.counted {
             let position = Box::new(Position { counted, ..from.clone() });
             jobs.send(Event::Records(RecordBatch::new(self.layout.fields.len()), position, 0));
@@ -219,6 +236,10 @@ impl<S: Session> Source for BrokerSource<S> {
     }
 
     fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
+        if let Some(replayer) = &mut self.replayer {
+            return replayer.poll(out);
+        }
+
         let Some(open) = &mut self.open else { return Ok(Next::Wait) };
         let Some((split, thread)) = &open.reader else { return Ok(Next::Wait) };
         let (split, sampled) = (*split, open.records >= SAMPLE_RECORDS);
@@ -285,7 +306,22 @@ impl<S: Session> Source for BrokerSource<S> {
         end.inside(records)
     }
 
+    fn extends_history(&self, _: &str, before: Option<&Position>, after: &Position) -> bool {
+        match before {
+            Some(_) => after.has_history(),
+            None => S::id_scope(&self.options).is_some() && *after == Position::default(),
+        }
+    }
+
+    fn prepare_replay(&mut self, splits: &mut [ReplayedSplit<Position>], since: Option<Timestamp>) -> Result {
+        self.replayer.insert(Replayer::new(self.options.clone(), self.layout.clone())).prepare_replay(splits, since)
+    }
+
     fn close(&mut self) {
+        if let Some(replayer) = &mut self.replayer {
+            return replayer.close();
+        }
+
         if let Some(open) = self.open.take().filter(|open| (1..SAMPLE_RECORDS).contains(&open.records)) {
             open.warn_of_absent_fields(&self.layout);
         }

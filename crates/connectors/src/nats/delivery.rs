@@ -1,6 +1,11 @@
-//! Parses the reply subject of a JetStream message.
+//! Interprets the messages that a JetStream consumer delivers.
+
+use async_nats::StatusCode;
+use serde_json::Value as Json;
+use squall::Timestamp;
 
 use crate::broker::{MessageId, Span};
+use crate::outage::Fault;
 
 /// One delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +34,11 @@ impl Delivery {
         MessageId(self.sequence.into())
     }
 
+    /// Returns the time at which the message was stored.
+    pub(super) fn time(self) -> Timestamp {
+        Timestamp::from_micros((self.stored_at / 1_000).cast_signed())
+    }
+
     /// Returns the sequences that this delivery stands for, given the task's `previous` one.
     ///
     /// A consumer makes first deliveries in order. If two follow each other, its filter excludes the messages between.
@@ -42,6 +52,25 @@ impl Delivery {
         let first = previous.filter(is_adjacent).map_or(self.sequence, |previous| previous.sequence + 1);
         Span { first: MessageId(first.into()), last: self.id() }
     }
+}
+
+/// Checks the status with which the server has ended a pull.
+pub(super) fn check_status(status: StatusCode, description: &str) -> Result<(), Fault> {
+    let is_full = description.contains("Exceeds MaxBytes") || description.contains("Batch Completed");
+    if matches!(status, StatusCode::NOT_FOUND | StatusCode::TIMEOUT) || is_full {
+        return Ok(());
+    }
+    Err(Fault::outage(format!("the server refused to deliver messages: {status} {description}")))
+}
+
+/// Returns the subjects that a consumer with this configuration selects, in an order that does not depend on the server.
+pub(super) fn selection(config: &Json) -> String {
+    let several = config["filter_subjects"].as_array().into_iter().flatten();
+    let mut subjects: Vec<_> = several.chain([&config["filter_subject"]]).filter_map(Json::as_str).collect();
+
+    subjects.retain(|subject| !subject.is_empty());
+    subjects.sort_unstable();
+    subjects.join(" ")
 }
 
 #[cfg(test)]

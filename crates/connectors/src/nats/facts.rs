@@ -1,7 +1,7 @@
 //! Describes the NATS source.
 
 use super::{NatsSourceOptions, Start};
-use crate::facts::{self, History, Position, SourceFacts, Target};
+use crate::facts::{self, History, Position, Replay, SourceFacts, Target};
 
 pub(super) fn source(options: &NatsSourceOptions) -> SourceFacts {
     let Some(stream) = &options.stream else { return core_source(options) };
@@ -14,6 +14,8 @@ pub(super) fn source(options: &NatsSourceOptions) -> SourceFacts {
         start: crate::start::fact(options.start_at, options.start == Some(Start::Latest)),
         skips_repeats: true,
         counts_backlog: true,
+        replay: Replay::Whole,
+        stores_arrival_times: true,
         ..SourceFacts::new(History::Acked)
     }
 }

@@ -20,15 +20,16 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::cursor::{Cursor, Predecessors};
-use super::delivery::Delivery;
+use super::delivery::{Delivery, check_status, selection};
 use super::link::{Link, closed, failed};
 use super::note::Note;
 use super::owners::Owners;
+use super::replay::{self, Archive};
 use super::retention::{Limits, Lost, Observation, Progress, Repeats, StreamState};
 use super::unacked::{Acks, Settled, Unacked};
 use super::{NatsSourceOptions, Start, permission};
 use crate::OnLoss;
-use crate::broker::{Backlog, Chunk, IDLE, MessageId, Session, Task};
+use crate::broker::{Backlog, Chunk, Feed, IDLE, MessageId, Replay, Session, Task};
 use crate::outage::Fault;
 
 const DEFAULT_ACK_WAIT: Duration = Duration::from_secs(10);
@@ -192,15 +193,6 @@ fn full_name(options: &NatsSourceOptions) -> String {
 
 fn replaced(name: &str) -> String {
     format!("the consumer {name} or its stream was deleted, so its unread messages may be lost")
-}
-
-/// Checks the status with which the server has ended a pull.
-fn check_status(status: StatusCode, description: &str) -> Result<(), Fault> {
-    let is_full = description.contains("Exceeds MaxBytes") || description.contains("Batch Completed");
-    if matches!(status, StatusCode::NOT_FOUND | StatusCode::TIMEOUT) || is_full {
-        return Ok(());
-    }
-    Err(Fault::outage(format!("the server refused to deliver messages: {status} {description}")))
 }
 
 impl Puller {
@@ -505,8 +497,7 @@ impl Puller {
                     }
 
                     let nanos = delivery.map(|delivery| delivery.stored_at);
-                    let time = nanos.map(|nanos| Timestamp::from_micros((nanos / 1_000).cast_signed()));
-                    chunk.push(&payload, &subject, time.unwrap_or_else(|| task.clock.now()));
+                    chunk.push(&payload, &subject, delivery.map_or_else(|| task.clock.now(), Delivery::time));
                     if let Some(delivery) = delivery {
                         chunk.identify(delivery.span(previous));
                     }
@@ -541,6 +532,7 @@ impl Session for Puller {
 
     const PULLS: bool = true;
     const NEEDS_SAVED_CURSORS: bool = true;
+    const POSITION_OPTION: &str = replay::OPTION;
 
     fn server(options: &NatsSourceOptions) -> String {
         options.client.server()
@@ -552,6 +544,14 @@ impl Session for Puller {
 
     fn id_scope(options: &NatsSourceOptions) -> Option<String> {
         Some(full_name(options))
+    }
+
+    async fn check_history(options: &NatsSourceOptions, history: &Replay) -> Result<(), Fault> {
+        Archive::connect(options).await?.check(history).await.map(drop)
+    }
+
+    async fn replay(options: &NatsSourceOptions, feed: &Feed) -> Result<(), Fault> {
+        replay::read(options, feed).await
     }
 
     async fn connect(options: &NatsSourceOptions, task: &Task) -> Result<Self, Fault> {
@@ -588,8 +588,12 @@ impl Session for Puller {
                 ..cursor
             });
         }
-        let has_filters = found["config"]["filter_subjects"].is_array();
-        let is_filtered = has_filters || !consumer.cached_info().config.filter_subject.is_empty();
+        let mut subjects = selection(&found["config"]);
+        if subjects.is_empty() {
+            subjects.clone_from(&consumer.cached_info().config.filter_subject);
+        }
+        task.set_selection(&subjects);
+        let is_filtered = !subjects.is_empty();
         let inbox = Subject::from(link.client.new_inbox());
         let messages = Mutex::new(link.client.subscribe(inbox.clone()).await.map_err(failed)?);
         // Newer messages would overtake those of a task that has died, and make them late.

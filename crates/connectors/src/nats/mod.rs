@@ -8,6 +8,7 @@ mod link;
 mod note;
 mod owners;
 mod permission;
+mod replay;
 mod retention;
 mod sink;
 mod source;

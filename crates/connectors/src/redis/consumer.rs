@@ -12,36 +12,28 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, Value, cmd};
-use serde::{Deserialize, Serialize};
 use squall::Timestamp;
-use squall_formats::write_json;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::entries::{self, Entry, FIRST_COUNT, entries_of_read, entry_bytes, items, next_count};
 use super::head::Head;
 use super::info::{self, ObservedRead, unexpected};
 use super::marks::{self, Mark};
-use super::trimming::{EntryId, Group, Loss, Observation, Progress};
-use super::{RedisSourceOptions, Start, failed, owners};
+use super::trimming::{Cursor, EntryId, Group, Loss, Observation, Progress};
+use super::{RedisSourceOptions, Start, failed, owners, replay};
 use crate::OnLoss;
-use crate::broker::{Backlog, Chunk, IDLE, MessageId, Session, Span, Task};
+use crate::broker::{Backlog, Chunk, Feed, IDLE, MessageId, Replay, Session, Span, Task};
 use crate::outage::Fault;
 
 const DEFAULT_CLAIM_AFTER: Duration = Duration::from_secs(10);
 const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which a task leaves new entries to the task whose turn it is.
 const HEAD_START: Duration = Duration::from_millis(5);
-/// The number of entries in the first read, when their size is unknown.
-const FIRST_COUNT: usize = 1;
 /// The bytes that one check lists for the [`Head`]. That keeps the list well ahead of the reads.
 const LISTED_BYTES: usize = 8 * Chunk::BYTES;
-/// The memory that an entry of an answer takes besides its fields.
-const ENTRY_BYTES: usize = 128;
 /// The ID before all entries.
 const BEGINNING: &str = "0-0";
-
-/// An entry's ID and fields. The fields are nil if the entry was deleted while it was pending.
-type Entry = (String, Value);
 
 /// The place from which the entries of a read come.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,17 +42,6 @@ enum Origin {
     Pending,
     /// They are consecutive entries that the group had not read.
     New,
-}
-
-/// The group as the task last saw it.
-#[derive(Serialize, Deserialize)]
-struct Cursor {
-    /// The database, the stream and the group.
-    name: (u16, String, String),
-    /// `None` if the group has been created since.
-    progress: Option<Progress>,
-    /// The last entry that the group is known to have delivered.
-    newest: EntryId,
 }
 
 impl Cursor {
@@ -99,73 +80,12 @@ async fn query<T: FromRedisValue>(connection: &MultiplexedConnection, command: &
     command.query_async(&mut connection.clone()).await.map_err(failed)
 }
 
-fn items(value: Value) -> Vec<Value> {
-    if let Value::Array(items) = value { items } else { Vec::new() }
-}
-
-fn entries(list: Value) -> Result<Vec<Entry>, Fault> {
-    let entry = |entry: Value| match <[Value; 2]>::try_from(items(entry)) {
-        Ok([Value::BulkString(id), fields]) => Ok((String::from_utf8(id).map_err(|_| unexpected())?, fields)),
-        _ => Err(unexpected()),
-    };
-    items(list).into_iter().map(entry).collect()
-}
-
-/// Returns the entries in an answer of `XREADGROUP`.
-fn entries_of_read(answer: Value) -> Result<Vec<Entry>, Fault> {
-    let list = items(answer).pop().and_then(|stream| items(stream).pop());
-    list.map_or(Ok(Vec::new()), entries)
-}
-
-/// Estimates the memory of an entry with these fields.
-fn entry_bytes(fields: Value) -> usize {
-    let mut bytes = ENTRY_BYTES;
-    for field in items(fields) {
-        if let Value::BulkString(text) = field {
-            bytes += text.len();
-        }
-    }
-    bytes
-}
-
 /// Returns the task that gets the first chance to read the entries after `delivered`.
 ///
 /// A new entry wakes all tasks. Without turns, the one nearest to the server would take every entry of a quiet stream,
 /// and the others would hold the watermark back.
 fn turn(delivered: EntryId, tasks: usize) -> usize {
     (xxh3_64(delivered.to_string().as_bytes()) % tasks as u64) as usize
-}
-
-/// Returns the number of entries that should fill the next chunk. It at most doubles, in case entries grow.
-fn next_count(count: usize, entries: usize, bytes: usize) -> usize {
-    if entries == 0 {
-        return count;
-    }
-    (Chunk::BYTES * entries / bytes.max(1)).min(count.max(entries * 2)).clamp(1, Chunk::MESSAGES)
-}
-
-/// Writes an entry's fields as a JSON object of strings. Returns `false` if some bytes had to be replaced.
-fn write_object<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, out: &mut Vec<u8>) -> bool {
-    let mut is_text = true;
-    let mut write = |separator: u8, bytes: &[u8], out: &mut Vec<u8>| {
-        out.push(separator);
-        if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
-            out.push(b'"');
-            out.extend_from_slice(bytes);
-            out.push(b'"');
-        } else {
-            is_text &= str::from_utf8(bytes).is_ok();
-            write_json(&squall::Value::Str(String::from_utf8_lossy(bytes).as_ref().into()), out);
-        }
-    };
-    out.clear();
-    // An entry has at least one field.
-    for (index, (name, value)) in fields.enumerate() {
-        write(if index == 0 { b'{' } else { b',' }, name, out);
-        write(b':', value, out);
-    }
-    out.push(b'}');
-    is_text
 }
 
 fn count_lost(task: &Task, count: usize) -> Result<(), Fault> {
@@ -504,7 +424,7 @@ impl Consumer {
         let mut claim = self.command("XAUTOCLAIM");
         claim.arg(&self.name).arg(idle).arg(first).arg("COUNT").arg(abandoned.len());
         let mut answer = items(query(&self.reading, &claim).await?).into_iter().skip(1);
-        let claimed = entries(answer.next().ok_or_else(unexpected)?)?;
+        let claimed = entries::parse_list(answer.next().ok_or_else(unexpected)?)?;
 
         let deleted: Vec<String> =
             answer.next().and_then(|ids| redis::from_redis_value(ids).ok()).ok_or_else(unexpected)?;
@@ -571,24 +491,6 @@ impl Consumer {
         }
         deleted.is_empty()
     }
-
-    fn push(&self, id: &str, fields: &[Value], buffer: &mut Vec<u8>, chunk: &mut Chunk) {
-        let pairs = fields.as_chunks::<2>().0.iter().filter_map(|pair| match pair {
-            [Value::BulkString(name), Value::BulkString(value)] => Some((&name[..], &value[..])),
-            _ => None,
-        });
-        let millis = id.split('-').next().and_then(|millis| millis.parse().ok());
-        let time = millis.map_or(Timestamp::MAX, Timestamp::from_millis);
-        let field = self.options.payload_field.as_ref();
-        if let Some((_, payload)) = field.and_then(|field| pairs.clone().find(|(name, _)| *name == field.as_bytes())) {
-            return chunk.push(payload, id, time);
-        }
-        match (field, write_object(pairs, buffer)) {
-            (Some(_), _) => chunk.reject(buffer, id, "the entry lacks the field that `payload_field` names"),
-            (None, false) => chunk.reject(buffer, id, "the entry is not valid UTF-8; read it with `payload_field`"),
-            (None, true) => chunk.push(buffer, id, time),
-        }
-    }
 }
 
 impl Session for Consumer {
@@ -597,6 +499,7 @@ impl Session for Consumer {
     type Receipt = String;
 
     const PULLS: bool = true;
+    const POSITION_OPTION: &str = replay::OPTION;
 
     fn server(options: &RedisSourceOptions) -> String {
         options.client.name()
@@ -608,6 +511,14 @@ impl Session for Consumer {
 
     fn id_scope(options: &RedisSourceOptions) -> Option<String> {
         Some(serde_json::json!(Cursor::name(options)).to_string())
+    }
+
+    async fn check_history(options: &RedisSourceOptions, history: &Replay) -> Result<(), Fault> {
+        replay::check(&options.client.connect().await?, options, history).await
+    }
+
+    async fn replay(options: &RedisSourceOptions, feed: &Feed) -> Result<(), Fault> {
+        replay::read(options, feed).await
     }
 
     async fn connect(options: &RedisSourceOptions, task: &Task) -> Result<Self, Fault> {
@@ -645,10 +556,14 @@ impl Session for Consumer {
         let mut first = None;
         for (text, fields) in entries {
             let id = MessageId::from(EntryId::parse(&text).ok_or_else(unexpected)?);
+            if origin == Origin::New && receipts.is_empty() {
+                task.check_order(id);
+            }
+
             match fields {
                 _ if origin == Origin::Pending && task.has_counted(id) => skipped_bytes += entry_bytes(fields),
                 Value::Array(fields) => {
-                    self.push(&text, &fields, &mut buffer, chunk);
+                    entries::push(&self.options, &text, &fields, &mut buffer, chunk);
                     // Other consumers can have entries between two pending ones.
                     let first = if origin == Origin::New { *first.get_or_insert(id) } else { id };
                     chunk.identify(Span { first, last: id });
@@ -730,37 +645,11 @@ impl Session for Consumer {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
-
     use super::*;
 
     #[test]
     fn every_task_gets_turns_even_if_ids_have_equal_steps() {
         let turns: HashSet<_> = (0..100).map(|step| turn(EntryId::last_of(step * 1_000), 4)).collect();
         assert_eq!(turns, HashSet::from([0, 1, 2, 3]));
-    }
-
-    #[test]
-    fn the_count_grows_slowly_and_shrinks_at_once() {
-        assert_eq!(next_count(16, 16, 1_600), 32);
-        assert_eq!(next_count(16, 1, 100), 16);
-        assert_eq!(next_count(2_048, 2_048, 204_800), Chunk::MESSAGES);
-        assert_eq!(next_count(2_048, 10, 10 * Chunk::BYTES / 4), 4);
-        assert_eq!(next_count(4, 1, 100 * Chunk::BYTES), 1);
-    }
-
-    proptest::proptest! {
-        #![proptest_config(proptest::test_runner::Config {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..Default::default()
-        })]
-
-        #[test]
-        fn any_text_survives_as_json(name: String, value in "(?s).*") {
-            let mut json = Vec::new();
-            assert!(write_object([(name.as_bytes(), value.as_bytes())].into_iter(), &mut json));
-            let parsed: HashMap<String, String> = serde_json::from_slice(&json).unwrap();
-            assert_eq!(parsed, HashMap::from([(name, value)]));
-        }
     }
 }

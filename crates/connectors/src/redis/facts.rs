@@ -1,7 +1,7 @@
 //! Describes the Redis source and sink.
 
 use super::{ClientOptions, RedisSinkOptions, RedisSourceOptions, Start};
-use crate::facts::{Compares, History, Position, SinkFacts, SourceFacts, Target, Writes};
+use crate::facts::{Compares, History, Position, Replay, SinkFacts, SourceFacts, Target, Writes};
 
 pub(super) fn source(options: &RedisSourceOptions) -> SourceFacts {
     SourceFacts {
@@ -11,6 +11,8 @@ pub(super) fn source(options: &RedisSourceOptions) -> SourceFacts {
         start: crate::start::fact(options.start_at, options.start == Start::Latest),
         skips_repeats: true,
         counts_backlog: true,
+        replay: Replay::Whole,
+        stores_arrival_times: true,
         ..SourceFacts::new(History::Acked)
     }
 }

@@ -2,11 +2,13 @@
 
 mod command;
 mod consumer;
+mod entries;
 mod facts;
 mod head;
 mod info;
 mod marks;
 mod owners;
+mod replay;
 mod sink;
 mod source;
 mod stale;

@@ -39,6 +39,12 @@ impl From<EntryId> for MessageId {
     }
 }
 
+impl From<MessageId> for EntryId {
+    fn from(id: MessageId) -> Self {
+        Self((id.0 >> 64) as u64, id.0 as u64)
+    }
+}
+
 impl std::fmt::Display for EntryId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}-{}", self.0, self.1)
@@ -60,11 +66,11 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    fn removed(&self) -> u64 {
+    pub(super) fn removed(&self) -> u64 {
         self.added.saturating_sub(self.length)
     }
 
-    fn starts_after(&self, id: EntryId) -> bool {
+    pub(super) fn starts_after(&self, id: EntryId) -> bool {
         self.entries.is_none_or(|(first, _)| first > id)
     }
 
@@ -150,6 +156,17 @@ impl Progress {
         };
         Self { delivered: last, read, passed, has_gap: false, ..self }
     }
+}
+
+/// The group as a task last saw it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// The database, the stream and the group.
+    pub name: (u16, String, String),
+    /// `None` if the group has been created since.
+    pub progress: Option<Progress>,
+    /// The last entry that the group is known to have delivered.
+    pub newest: EntryId,
 }
 
 /// A change of the stream that has taken unread entries with it.

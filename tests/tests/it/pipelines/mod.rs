@@ -8,6 +8,7 @@ mod edits;
 mod exactly_once;
 mod finished;
 mod healing;
+mod histories;
 mod idle;
 mod isolation;
 mod logs;

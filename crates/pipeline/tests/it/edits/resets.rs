@@ -105,17 +105,29 @@ fn a_refused_rebuild_names_the_steps_of_a_reset_and_its_loss() {
 
 #[test]
 fn a_refused_edit_suggests_the_sources_if_they_can_replace_a_rebuild() {
-    let step = |source: &str| {
-        let old = reading(source);
+    let step = |old: &str| {
         let new = old.replace("bolt.totals", "bolt.sums").replace("input = \"totals\"", "input = 'sums'");
-        Version::of(&old).review(&new.replace("sum(cents)", "max(cents)"), &[]).err().unwrap().next_step()
+        Version::of(old).review(&new.replace("sum(cents)", "max(cents)"), &[]).err().unwrap().next_step()
     };
 
-    let redis = step(REDIS);
+    // `ttl` prevents a rebuild.
+    let redis = step(&reading(REDIS).replace("[bolt.totals]", "[bolt.totals]\nttl = '1h'"));
     assert!(redis.contains("a new `group`") && redis.contains("--reset sales, which computes the results"), "{redis}");
 
-    for source in [KAFKA, HTTP] {
-        assert!(step(source).contains(&format!("--reset sums, which leaves out {LEAVES_OUT}")), "{}", step(source));
+    for source in [KAFKA, REDIS, NATS, HTTP] {
+        let step = step(&reading(source));
+        assert!(step.contains(&format!("--reset sums, which leaves out {LEAVES_OUT}")), "{step}");
+    }
+}
+
+#[test]
+fn a_stream_can_be_rebuilt_but_a_subscription_cannot() {
+    let core_nats = "type = 'nats'\nservers = 'a:4222'\nsubject = 'sales'";
+
+    for (source, has_history) in [(REDIS, true), (NATS, true), (core_nats, false), (MQTT, false)] {
+        let plan = Version::of(&reading(source)).plan;
+        let outcome = review(&plan, &plan, Choices { rebuild: true, ..Choices::default() });
+        assert_eq!(outcome.is_ok(), has_history, "{source}");
     }
 }
 

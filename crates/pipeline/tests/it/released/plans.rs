@@ -168,7 +168,14 @@ fn differences(record: &Record, schemas: &BTreeMap<String, Value>) -> Vec<String
 
     let plan = serde_json::to_value(&new).unwrap();
     for released in nodes(&record.plan) {
-        let node = nodes(&plan).iter().find(|node| node["name"] == released["name"]).unwrap_or(&Value::Null);
+        let mut node = nodes(&plan).iter().find(|node| node["name"] == released["name"]).cloned().unwrap_or_default();
+
+        // A source can learn to replay its history, which `agrees` checks.
+        if released["facts"]["replay"].is_null()
+            && let Some(facts) = node.get_mut("facts").and_then(Value::as_object_mut)
+        {
+            facts.remove("replay");
+        }
 
         for &key in &pinned {
             if node[key] != released[key] {
