@@ -8,6 +8,7 @@ use squall_types::{Column, DataType, Value};
 
 use super::calls::EventTime;
 use super::clauses::{self, Select, function_name, positional, unparenthesized};
+use super::dependence::is_determined;
 use super::entries::{Entry, with_aliases};
 use super::from::Rows;
 use super::nodes::{GroupBy, Grouping, Kind, Operand, Plan, WINDOW_COLUMNS};
@@ -37,8 +38,8 @@ pub(super) struct Groups<'a> {
     flags: Vec<Vec<usize>>,
     /// Whether the query has `DISTINCT`, so that it must not repeat a key's result.
     is_distinct: bool,
-    /// Whether rows can be removed from the input.
-    updates: bool,
+    /// The rows that are grouped.
+    rows: Plan,
 }
 
 impl Groups<'_> {
@@ -76,12 +77,36 @@ impl Groups<'_> {
     }
 
     /// Returns the position in the grouped row of an input column.
-    pub fn grouped(&self, column: usize, span: Span) -> Result<usize, SqlError> {
-        self.keys.iter().position(|key| key.item.as_column() == Some(column)).ok_or_else(|| {
-            let column = &self.input.fields[column].column.name;
-            let message = format!("column {column:?} must be in GROUP BY or inside an aggregate");
-            error(message, span).help(format!("add it to GROUP BY, or write min({column})"))
-        })
+    pub fn grouped(&mut self, column: usize, span: Span) -> Result<usize, SqlError> {
+        if let Some(key) = self.keys.iter().position(|key| key.item.as_column() == Some(column)) {
+            return Ok(key);
+        }
+
+        // As an aggregate, the column stays out of the groups' key, so a change of its value updates the group's row.
+        if is_determined(&self.rows, column, &self.common_columns()) {
+            let operand = self.column_key(column);
+            let text = format!("any_value({})", operand.text);
+            return Ok(self.add_aggregate(calls::any_value(), Operand { text, ..operand }));
+        }
+
+        let column = &self.input.fields[column].column.name;
+        let message = format!("column {column:?} must be in GROUP BY or inside an aggregate");
+        Err(error(message, span).help(format!("add it to GROUP BY, or write min({column})")))
+    }
+
+    /// Returns the input columns that are keys of every grouping set.
+    fn common_columns(&self) -> Vec<usize> {
+        let common = (0..self.keys.len()).filter(|key| self.sets.iter().all(|set| set.contains(key)));
+        common.filter_map(|key| self.keys[key].item.as_column()).collect()
+    }
+
+    /// Returns the position in the grouped row of a call, and adds it if it is new.
+    fn add_aggregate(&mut self, aggregate: Aggregate, call: Operand) -> usize {
+        let position = self.aggregates.iter().position(|(_, known)| known.text == call.text).unwrap_or_else(|| {
+            self.aggregates.push((aggregate, call));
+            self.aggregates.len() - 1
+        });
+        self.first_aggregate() + position
     }
 
     /// Returns the grouped row of a group without rows.
@@ -166,18 +191,16 @@ impl Scope for Groups<'_> {
         };
         // A repeated call is bound too, so that its errors are reported.
         let time = self.input.fields.iter().position(|field| field.time.is_event_time());
-        let time = time.map(|column| EventTime { column, role: self.input.fields[column].time, updates: self.updates });
+        let time =
+            time.map(|column| EventTime { column, role: self.input.fields[column].time, updates: self.rows.updates });
         let (mut aggregate, item, data_type) = calls::bind(function, &name, (&mut self.input, time), self.env)?;
         if self.windowing.is_some() && !self.env.is_flink() {
             aggregate = aggregate.compensated();
         }
 
         let text = self.input.canonical(expr);
-        let position = self.aggregates.iter().position(|(_, known)| known.text == text).unwrap_or_else(|| {
-            self.aggregates.push((aggregate, Operand { text, label: expr.to_string(), item, data_type }));
-            self.aggregates.len() - 1
-        });
-        Ok(Some((self.first_aggregate() + position, data_type)))
+        let position = self.add_aggregate(aggregate, Operand { text, label: expr.to_string(), item, data_type });
+        Ok(Some((position, data_type)))
     }
 
     fn nominal(&self, column: usize) -> Nominal {
@@ -219,8 +242,8 @@ impl<'a> Planner<'a> {
         let (env, windowing, input) = (&self.catalog.env, rows.windowing, rows.relation.clone());
         let (keys, sets, aggregates, flags) = Default::default();
         let is_distinct = select.distinct.is_some();
-        let updates = rows.plan.updates;
-        let mut groups = Groups { input, env, windowing, keys, sets, aggregates, flags, is_distinct, updates };
+        let mut groups =
+            Groups { input, env, windowing, keys, sets, aggregates, flags, is_distinct, rows: rows.plan.clone() };
         let mut valid = true;
         // The columns of the aggregated window that each set lists, and the keys that any set lists or only implies.
         let (mut windows, mut listed, mut unlisted) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());

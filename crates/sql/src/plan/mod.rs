@@ -15,6 +15,7 @@ mod clock;
 mod context;
 mod corrections;
 mod definitions;
+mod dependence;
 mod desugar;
 mod dialects;
 mod differences;

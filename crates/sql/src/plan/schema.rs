@@ -35,6 +35,8 @@ pub struct StreamSchema {
     pub(super) keys: Vec<Vec<usize>>,
     /// For a result that only appends: the sets of columns that identify a row.
     pub(super) row_keys: Vec<Vec<usize>>,
+    /// For a stored table: the columns that identify a row. They affect only the columns that a group can select.
+    pub(super) primary_key: Option<Vec<usize>>,
     /// For a result with an `update_key`: a user-defined function that could give another value when a row is removed.
     pub(super) unrepeatable_call: Option<String>,
     /// Whether `HAVING` or a corrected window can remove a row of a result with an `update_key`.
@@ -131,6 +133,13 @@ impl StreamSchema {
     #[must_use]
     pub fn with_event_time(mut self, column: usize) -> Self {
         self.event_time = Some(column);
+        self
+    }
+
+    /// Declares the columns that identify a row of a stored table, so that a query that groups by them can select the others.
+    #[must_use]
+    pub fn with_primary_key(mut self, key: Vec<usize>) -> Self {
+        self.primary_key = Some(key);
         self
     }
 

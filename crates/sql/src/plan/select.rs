@@ -245,7 +245,7 @@ impl Planner<'_> {
         let (expr, alias) = match *entry {
             Entry::Expr(expr, alias) => (expr, alias),
             Entry::Column(index, span) => {
-                let item = Item::Column(match &context.base {
+                let item = Item::Column(match &mut context.base {
                     Base::Rows(_) => index,
                     Base::Groups(groups) => self.check(groups.grouped(index, span))?,
                 });
