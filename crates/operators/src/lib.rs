@@ -108,7 +108,7 @@ pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_
 pub use dedupe::{DedupeOptions, DedupeTime};
 pub use events::{AlertOptions, PatternOptions, PatternStep};
 #[doc(hidden)]
-pub use inspect::{key_state_json, state_json};
+pub use inspect::{key_state_json, source_row_json, state_json};
 pub use keyed::OPEN_WINDOWS;
 pub use learning::{AnomalyMethod, AnomalyOptions, LearnModel, LearnOptions};
 pub use onnx::OnnxOptions;

@@ -3119,6 +3119,9 @@ pub struct FedPipeline {
     /// The age at which a checkpoint is overdue, unless the pipeline is at rest. 0 if the feed cannot tell.
     #[prost(uint64, tag = "8")]
     pub overdue_after_ms: u64,
+    /// The names of the keyed sources whose rows its checkpoints have.
+    #[prost(string, repeated, tag = "9")]
+    pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DamagedFile {
@@ -3168,6 +3171,9 @@ pub struct ResultScope {
     /// Empty for all results.
     #[prost(string, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the token may also read the stored rows of sources.
+    #[prost(bool, tag = "2")]
+    pub has_sources: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportIssuesRequest {
@@ -3269,8 +3275,8 @@ pub mod result_feed_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Streams the pipelines that have results: all of them in the first message, and then those that change. A message comes
-        /// at least every second. Only the master's own server keeps its stream while the master has no quorum.
+        /// Streams the pipelines that have results or keyed sources: all of them in the first message, and then those that change.
+        /// A message comes at least every second. Only the master's own server keeps its stream while the master has no quorum.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchFeedRequest>,
@@ -3445,8 +3451,8 @@ pub mod result_feed_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams the pipelines that have results: all of them in the first message, and then those that change. A message comes
-        /// at least every second. Only the master's own server keeps its stream while the master has no quorum.
+        /// Streams the pipelines that have results or keyed sources: all of them in the first message, and then those that change.
+        /// A message comes at least every second. Only the master's own server keeps its stream while the master has no quorum.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchFeedRequest>,

@@ -10017,6 +10017,9 @@ pub struct ListResultsRequest {
 pub struct ListResultsResponse {
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ResultInfo>,
+    /// The keyed sources, if the caller has the operate role. `Read` and `Query` return their stored rows.
+    #[prost(message, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<ResultInfo>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResultRequest {

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::error::{Error, Kind, Result, suggest};
 use crate::freshness::{Condition, Verdict};
+use crate::sources::{self, SourceTable};
 use crate::table::Table;
 
 /// The time for which a request waits for a position.
@@ -23,6 +24,7 @@ pub(crate) struct Snapshot {
     pub position: Position,
     pub taken_at_ms: u64,
     pub tables: BTreeMap<String, Result<Arc<Table>>>,
+    pub sources: BTreeMap<String, Result<Arc<SourceTable>>>,
     /// The results that a rollback has left incomplete.
     pub incomplete: Vec<String>,
     /// Becomes `true` if the server needs the room that this checkpoint takes after its replacement.
@@ -31,7 +33,31 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub fn new(position: Position, taken_at_ms: u64, tables: BTreeMap<String, Result<Arc<Table>>>) -> Self {
-        Self { position, taken_at_ms, tables, incomplete: Vec::new(), recall: watch::Sender::new(false) }
+        Self {
+            position,
+            taken_at_ms,
+            tables,
+            sources: BTreeMap::new(),
+            incomplete: Vec::new(),
+            recall: watch::Sender::new(false),
+        }
+    }
+}
+
+/// A table that a client has named.
+pub(crate) enum Found {
+    Result(Arc<Table>),
+    /// Its rows must be loaded first.
+    Source(Arc<SourceTable>),
+}
+
+impl Found {
+    /// Returns a table with its columns and its size, which may lack the rows.
+    pub fn outline(&self) -> &Arc<Table> {
+        match self {
+            Self::Result(table) => table,
+            Self::Source(source) => &source.outline,
+        }
     }
 }
 
@@ -41,6 +67,8 @@ pub(crate) struct View {
     pub pipeline: String,
     /// The results of its current version, which no checkpoint may have yet.
     pub declared: Vec<String>,
+    /// The same for its keyed sources.
+    pub declared_sources: Vec<String>,
     pub condition: Condition,
     pub snapshot: Option<Arc<Snapshot>>,
     /// Whether the pipeline has a checkpoint that is newer than `snapshot`.
@@ -61,6 +89,55 @@ impl View {
         names
     }
 
+    /// Returns the names of the sources in a scope, apart from those that a result's name hides.
+    pub fn source_names<'a>(&'a self, scope: &Scope) -> Vec<&'a str> {
+        let stored = self.snapshot.iter().flat_map(|snapshot| snapshot.sources.keys());
+        let mut names = Vec::from_iter(stored.chain(&self.declared_sources).map(String::as_str));
+        names.retain(|name| scope.has_sources() && self.is_source(name));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    fn is_source(&self, name: &str) -> bool {
+        let is_in = |declared: &[String]| declared.iter().any(|it| it == name);
+        let snapshot = self.snapshot.as_deref();
+
+        let is_result = is_in(&self.declared) || snapshot.is_some_and(|it| it.tables.contains_key(name));
+        !is_result && (is_in(&self.declared_sources) || snapshot.is_some_and(|it| it.sources.contains_key(name)))
+    }
+
+    /// Returns the result with a name, or else the source.
+    pub fn find(&self, name: &str, scope: &Scope) -> Result<Found> {
+        let pipeline = &self.pipeline;
+        if !self.is_source(name) || !scope.allows(pipeline, name) {
+            return self.table(name, scope).map(Found::Result);
+        }
+        if !scope.has_sources() {
+            let cause = format!("permission denied: `{pipeline}.{name}` is a source, whose rows need the operate role");
+            return Err(Error::new(
+                Kind::Forbidden,
+                cause,
+                "use a token with that role, or add a result that has the rows",
+            ));
+        }
+
+        match self.snapshot.as_ref().and_then(|snapshot| snapshot.sources.get(name)) {
+            Some(source) => source.clone().map(Found::Source),
+            None => Err(sources::not_ready(pipeline, name, self.reason_for_absence())),
+        }
+    }
+
+    /// Returns the reason why the served checkpoint lacks a table that the pipeline declares.
+    fn reason_for_absence(&self) -> &str {
+        match &self.problem {
+            Some(problem) => problem,
+            None if self.is_loading => "the server is loading its checkpoint",
+            None => "no checkpoint has it yet",
+        }
+    }
+
+    /// Returns the result with a name.
     pub fn table(&self, name: &str, scope: &Scope) -> Result<Arc<Table>> {
         let pipeline = &self.pipeline;
         if !scope.allows(pipeline, name) {
@@ -71,18 +148,19 @@ impl View {
         }
 
         if !self.declared.iter().any(|declared| declared == name) {
-            let next_step = suggest(name, self.names(scope).into_iter(), "add a [result.NAME] section to its file");
+            let next_step = if self.is_source(name) {
+                format!("the changes of a source cannot be followed; add a result whose input is `{name}`")
+            } else {
+                let known = [self.names(scope), self.source_names(scope)].concat();
+                suggest(name, known.into_iter(), "add a [result.NAME] section to its file")
+            };
             return Err(Error::new(
                 Kind::Unknown,
                 format!("the pipeline `{pipeline}` has no result `{name}`"),
                 next_step,
             ));
         }
-        Err(match &self.problem {
-            Some(problem) => not_ready(pipeline, name, problem),
-            None if self.is_loading => not_ready(pipeline, name, "the server is loading its checkpoint"),
-            None => not_ready(pipeline, name, "no checkpoint has it yet"),
-        })
+        Err(not_ready(pipeline, name, self.reason_for_absence()))
     }
 
     pub fn position(&self) -> Option<Position> {
@@ -107,8 +185,8 @@ impl View {
 
     pub fn describe(&self, name: &str, scope: &Scope) -> v1::ResultInfo {
         let info = v1::ResultInfo { pipeline: self.pipeline.clone(), name: name.to_owned(), ..Default::default() };
-        let table = match self.table(name, scope) {
-            Ok(table) => table,
+        let table = match self.find(name, scope) {
+            Ok(found) => Arc::clone(found.outline()),
             Err(error) => return v1::ResultInfo { problem: error.cause, ..info },
         };
 
@@ -154,7 +232,7 @@ pub(crate) fn parse_position(field: &str, text: &str) -> Result<Option<Position>
     text.parse().map(Some).map_err(invalid)
 }
 
-/// The pipelines that have results.
+/// The pipelines that have results or keyed sources.
 pub(crate) struct Catalog {
     /// A channel closes when its pipeline is removed.
     pipelines: RwLock<BTreeMap<String, watch::Receiver<Arc<View>>>>,
@@ -203,6 +281,12 @@ impl Catalog {
             let next_step = suggest(pipeline, known, "apply a pipeline that has a [result.NAME] section");
             Error::new(Kind::Unknown, format!("no pipeline `{pipeline}` has results"), next_step)
         })
+    }
+
+    /// Waits until the server has replaced the checkpoint at `position`. Returns `false` if that takes too long.
+    pub async fn moves_on(&self, pipeline: &str, position: Position, time: Duration) -> bool {
+        let Some(mut views) = self.pipelines.read().get(pipeline).cloned() else { return true };
+        tokio::time::timeout(time, views.wait_for(|view| view.position() != Some(position))).await.is_ok()
     }
 
     /// Returns a pipeline's latest view, which is at least as new as `after`.

@@ -33,7 +33,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Tells a server which pipelines exist, and who may read them.
 #[tonic::async_trait]
 pub trait Feed: Send + Sync + 'static {
-    /// Streams the pipelines that have results. The first update has all of them.
+    /// Streams the pipelines that have results or keyed sources. The first update has all of them.
     async fn watch(&self) -> Result<BoxStream<'static, Result<FeedUpdate, Status>>, Status>;
 
     /// Returns a store from which a pipeline's files can be read.
@@ -102,7 +102,8 @@ impl Feed for Masters {
 
     async fn authenticate(&self, token: &str) -> Result<Scope, Status> {
         let request = self.request(AuthenticateRequest { token: token.to_owned() });
-        Ok(Scope::new(self.client().authenticate(request).await?.into_inner().results))
+        let scope = self.client().authenticate(request).await?.into_inner();
+        Ok(Scope::new(scope.results).with_sources(scope.has_sources))
     }
 
     fn admits_other_user(&self, token: &str) -> bool {
@@ -171,6 +172,7 @@ pub struct Folder {
 struct LocalRun {
     pipeline: String,
     results: Vec<String>,
+    sources: Vec<String>,
     path: PathBuf,
 }
 
@@ -180,16 +182,22 @@ impl Folder {
         Self { run: Arc::new(watch::Sender::new(None)), token }
     }
 
-    /// Replaces the run whose results are served.
-    pub fn set(&self, pipeline: String, results: Vec<String>, path: PathBuf) {
-        self.run.send_replace(Some(LocalRun { pipeline, results, path }));
+    /// Replaces the run whose results and keyed sources are served.
+    pub fn set(&self, pipeline: String, results: Vec<String>, sources: Vec<String>, path: PathBuf) {
+        self.run.send_replace(Some(LocalRun { pipeline, results, sources, path }));
     }
 
     async fn describe(&self) -> Option<FedPipeline> {
         let run = self.run.borrow().clone()?;
         let head = async { DirectoryStore::observe(&run.path).ok()?.get(HEAD_KEY).await.ok()? }.await;
         let head = head.map_or_default(|cell| cell.value);
-        Some(FedPipeline { name: run.pipeline, head, results: run.results, ..FedPipeline::default() })
+        Some(FedPipeline {
+            name: run.pipeline,
+            head,
+            results: run.results,
+            sources: run.sources,
+            ..FedPipeline::default()
+        })
     }
 }
 
@@ -217,7 +225,7 @@ impl Feed for Folder {
     }
 
     async fn authenticate(&self, _: &str) -> Result<Scope, Status> {
-        Ok(Scope::default())
+        Ok(Scope::default().with_sources(true))
     }
 
     fn admits_other_user(&self, token: &str) -> bool {

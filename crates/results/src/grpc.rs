@@ -62,7 +62,10 @@ impl ResultService {
     async fn scope<T: Sync>(&self, request: &Request<T>) -> Result<Scope> {
         let header = |name| request.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         match self.callers {
-            Callers::Checked => Ok(Scope::new(header(Scope::HEADER).split_whitespace().map(str::to_owned).collect())),
+            Callers::Checked => {
+                let results = header(Scope::HEADER).split_whitespace().map(str::to_owned).collect();
+                Ok(Scope::new(results).with_sources(!header(Scope::SOURCES_HEADER).is_empty()))
+            }
             Callers::WithTokens => {
                 let token = header("authorization").rsplit(' ').next().unwrap_or_default();
                 let is_other_user = request.extensions().get::<Peer>().is_none_or(|peer| peer.is_other_user);
@@ -97,15 +100,17 @@ impl Results for ResultService {
         catalog.listed().await?;
 
         let mut results = Vec::new();
+        let mut sources = Vec::new();
         for view in catalog.views(&scope).iter().filter(|view| wanted.is_empty() || view.pipeline == *wanted) {
             results.extend(view.names(&scope).into_iter().map(|name| view.describe(name, &scope)));
+            sources.extend(view.source_names(&scope).into_iter().map(|name| view.describe(name, &scope)));
         }
-        Ok(Response::new(v1::ListResultsResponse { results }))
+        Ok(Response::new(v1::ListResultsResponse { results, sources }))
     }
 
     async fn read(&self, request: Request<v1::ReadResultRequest>) -> Reply<v1::ReadResultResponse> {
         let scope = self.scope(&request).await?;
-        let page = crate::read::read(&self.shared.catalog, &scope, request.into_inner(), &self.reads);
+        let page = crate::read::read(&self.shared, &scope, request.into_inner(), &self.reads);
         Ok(Response::new(page.await?))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A [`Server`] follows the heads that a [`Feed`] reports, and downloads the runs of the bolts that store results. It
 //! answers over gRPC and PostgreSQL's protocol. Queries other than lookups run in other processes, which must
-//! call [`run_query`].
+//! call [`run_query`]. The stored rows of keyed sources are downloaded only when a client reads them.
 //!
 //! Invariants: an answer reads one checkpoint of each pipeline; within one history, the checkpoint that is served never
 //! goes back; the server keeps nothing durable.
@@ -23,6 +23,7 @@ mod processes;
 mod read;
 mod server;
 mod shared;
+mod sources;
 mod sql;
 mod table;
 

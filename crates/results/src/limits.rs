@@ -11,6 +11,12 @@ pub(crate) struct Usage {
     pub memory: u64,
 }
 
+impl std::iter::Sum for Usage {
+    fn sum<I: Iterator<Item = Self>>(usages: I) -> Self {
+        usages.fold(Self::default(), |sum, it| Self { disk: sum.disk + it.disk, memory: sum.memory + it.memory })
+    }
+}
+
 /// The limits that an operator can change.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -38,6 +44,11 @@ impl Limits {
     /// Returns the memory for the indexes of all results, and for the small runs that need no file.
     pub(crate) fn index_memory(&self) -> u64 {
         self.memory / 3
+    }
+
+    /// Returns the room for the rows of sources that clients read. The results have their own.
+    pub(crate) fn source_room(&self) -> Usage {
+        Usage { disk: self.disk / 4, memory: self.memory / 12 }
     }
 
     /// Returns the memory for the answers that clients have not received yet.

@@ -26,6 +26,7 @@ use crate::feed::Feed;
 use crate::freshness::{Condition, now_ms};
 use crate::limits::{Limits, Usage};
 use crate::pins::Pins;
+use crate::sources::{SourceCache, SourceTable};
 use crate::table::{Table, layout_of};
 
 const FALLS_BEHIND: Code = Code::new(7211);
@@ -47,6 +48,7 @@ pub(crate) struct Loaders {
     /// The size of each pipeline's results.
     pub usage: Mutex<BTreeMap<String, Usage>>,
     pub pins: Pins,
+    pub sources: Arc<SourceCache>,
 }
 
 /// The checkpoint that a loader should serve.
@@ -104,7 +106,7 @@ impl Loaders {
         tokio::select! {
             never = self.follow() => never,
             never = self.keep_reporting() => never,
-            never = self.keep_counting_pins() => never,
+            never = self.keep_freeing_room() => never,
         }
     }
 
@@ -157,6 +159,7 @@ impl Loaders {
             edit(&pipeline.view, |view| {
                 view.condition = condition_of(&fed, update.is_cut_off);
                 view.declared.clone_from(&fed.results);
+                view.declared_sources.clone_from(&fed.sources);
                 view.is_loading = is_new(view.position(), &wanted);
 
                 // A pipeline with the name of a killed one has none of its rows.
@@ -204,15 +207,12 @@ impl Loaders {
         }
     }
 
-    async fn keep_counting_pins(&self) -> Infallible {
+    async fn keep_freeing_room(&self) -> Infallible {
         loop {
             tokio::time::sleep(REVIEW_EVERY).await;
+            self.sources.expire();
 
-            let mut total = Usage::default();
-            for usage in self.usage.lock().values() {
-                total.disk += usage.disk;
-                total.memory += usage.memory;
-            }
+            let total = self.usage.lock().values().copied().sum();
             let served = self.catalog.views(&Scope::default()).into_iter().filter_map(|view| view.snapshot.clone());
             self.pins.enforce(&Vec::from_iter(served), total, &self.limits);
         }
@@ -354,6 +354,10 @@ impl Loader {
             if is_lasting || matches!(failure, Failure::Full(_)) {
                 self.set_problem(Some(failure.to_string()), &wanted.borrow());
             }
+            if is_lasting && matches!(failure, Failure::Store(_)) {
+                // The disk may be full, and results take precedence.
+                self.all.sources.clear();
+            }
             tracing::debug!(%failure, "cannot load a checkpoint");
             tokio::time::sleep(if is_lasting { 5 * RETRY } else { RETRY }).await;
         }
@@ -386,7 +390,7 @@ impl Loader {
         let before = Arc::clone(&self.view.borrow());
         let pipeline = before.pipeline.as_str();
         let store = self.all.feed.store(pipeline)?;
-        let manifest = Manifest::read(Arc::clone(&store), checkpoint).await?;
+        let manifest = Arc::new(Manifest::read(Arc::clone(&store), checkpoint).await?);
 
         let disk = manifest.results.iter().map(|entry| manifest.result_bytes(entry)).sum();
         let memory = manifest.results.iter().map(|entry| manifest.result_index_bytes(entry)).sum();
@@ -411,9 +415,14 @@ impl Loader {
             tables.insert(entry.name.clone(), table);
         }
 
+        let mut sources = BTreeMap::new();
+        for entry in &manifest.sources {
+            sources.insert(entry.name.clone(), SourceTable::new(pipeline, position, &manifest, entry).map(Arc::new));
+        }
+
         self.partial.clear();
         tracing::trace!(pipeline, %position, "loaded a checkpoint");
         let incomplete = manifest.results.iter().filter(|it| it.has_lost_rows).map(|it| it.name.clone()).collect();
-        Ok(Snapshot { incomplete, ..Snapshot::new(position, manifest.taken_at_ms, tables) })
+        Ok(Snapshot { sources, incomplete, ..Snapshot::new(position, manifest.taken_at_ms, tables) })
     }
 }

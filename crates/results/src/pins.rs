@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use squall_component::checkpoint::format::SegmentId;
 use tokio::sync::watch;
 
 use crate::catalog::Snapshot;
@@ -14,9 +15,6 @@ use crate::table::Table;
 
 /// Readers may always pin this much, if the limits of the server have room for it.
 const MIN_PINNED_BYTES: u64 = 256 << 20;
-
-/// The size and the checksum of a segment.
-type SegmentId = (usize, u64);
 
 /// A checkpoint that has been served.
 struct Loaded {

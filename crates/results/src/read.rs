@@ -2,16 +2,19 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use squall_proto::v1;
-use squall_types::result::{Layout, Scope};
+use squall_types::result::{Layout, Position, Scope};
 use squall_types::{Column, DataType, Value};
 use tokio::sync::Semaphore;
 
-use crate::catalog::{Catalog, parse_position};
+use crate::catalog::{Found, View, parse_position};
 use crate::error::{Error, Kind, Result, suggest};
 use crate::json::{self, Objects};
-use crate::table::{Scan, take_row};
+use crate::shared::Shared;
+use crate::sources::Attempts;
+use crate::table::{Scan, Table, take_row};
 
 const DEFAULT_ROWS: usize = 1_000;
 const MAX_ROWS: usize = 10_000;
@@ -22,7 +25,7 @@ const RESERVED: [&str; 3] = ["limit", "page", "after"];
 const PAGE_MARK: &str = "next-page-";
 
 pub(crate) async fn read(
-    catalog: &Catalog,
+    shared: &Shared,
     scope: &Scope,
     request: v1::ReadResultRequest,
     turns: &Semaphore,
@@ -35,8 +38,7 @@ pub(crate) async fn read(
     }
 
     let after = parse_position("after", &request.after).map_err(|error| or_filter(error, "after"))?;
-    let view = catalog.view(&request.pipeline, scope, after).await?;
-    let table = view.table(&request.result, scope)?;
+    let (view, table) = open(shared, scope, &request, after).await?;
     let columns = json::describe(&table.layout.columns);
     let key = key_of(&table.layout, &request.key)?;
     let mark = if table.layout.names(&table.layout.key).iter().any(|name| name == "page") { PAGE_MARK } else { "" };
@@ -51,6 +53,37 @@ pub(crate) async fn read(
     let (_, (rows, next_page)) = scan.aside(move |scan| page(scan, limit)).await?;
     let next_page = if next_page.is_empty() { next_page } else { format!("{mark}{next_page}") };
     Ok(v1::ReadResultResponse { freshness: Some(view.freshness()), columns, rows, next_page })
+}
+
+/// Finds the table of a request, and loads the rows that it needs if that is a source.
+async fn open(
+    shared: &Shared,
+    scope: &Scope,
+    request: &v1::ReadResultRequest,
+    after: Option<Position>,
+) -> Result<(Arc<View>, Arc<Table>)> {
+    let time = shared.limits.query_time;
+    let deadline = tokio::time::Instant::now() + time;
+    let mut attempts = Attempts::default();
+
+    loop {
+        let view = shared.catalog.view(&request.pipeline, scope, after).await?;
+        let source = match view.find(&request.result, scope)? {
+            Found::Result(table) => return Ok((view, table)),
+            Found::Source(source) => source,
+        };
+
+        let key = key_of(&source.outline.layout, &request.key)?;
+        let loading = Box::pin(shared.sources.load(&source, key.as_deref()));
+        match tokio::time::timeout_at(deadline, loading).await {
+            Ok(Ok(table)) => return Ok((view, table)),
+            Ok(Err(error)) => attempts.wait_for_next(&shared.catalog, &source, error).await?,
+            Err(_) => {
+                let cause = format!("the server has not loaded the rows of `{}` within {time:?}", request.result);
+                return Err(Error::new(Kind::TimedOut, cause, "try again; the server keeps the part that it has"));
+            }
+        }
+    }
 }
 
 /// Adds the way to filter by a column to the advice of an error, if the column has the name of a parameter.

@@ -15,6 +15,7 @@ use crate::limits::Limits;
 use crate::loader::Loaders;
 use crate::pins::Pins;
 use crate::shared::Shared;
+use crate::sources::SourceCache;
 
 /// The settings of a [`Server`].
 pub struct Settings {
@@ -38,11 +39,21 @@ impl Server {
         // Without a budget, all runs but the smallest are files, which a query's process can read too.
         let pool = Pool::new(PoolOptions { memory: 0, folder: folder.clone(), ..PoolOptions::default() });
 
-        let shared = Arc::new(Shared::new(Arc::clone(&feed), limits, program, folder));
+        let sources = Arc::new(SourceCache::new(Arc::clone(&feed), Arc::clone(&pool), limits.source_room()));
+
+        let shared = Arc::new(Shared::new(Arc::clone(&feed), Arc::clone(&sources), limits, program, folder));
         let catalog = Arc::clone(&shared.catalog);
         Self {
             shared,
-            loaders: Arc::new(Loaders { feed, catalog, pool, limits, usage: Mutex::default(), pins: Pins::default() }),
+            loaders: Arc::new(Loaders {
+                feed,
+                catalog,
+                pool,
+                limits,
+                usage: Mutex::default(),
+                pins: Pins::default(),
+                sources,
+            }),
         }
     }
 

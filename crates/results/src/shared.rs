@@ -17,6 +17,7 @@ use crate::error::{Error, Kind, Result};
 use crate::feed::Feed;
 use crate::limits::Limits;
 use crate::processes::Processes;
+use crate::sources::SourceCache;
 
 /// A token is checked again after this time, so that a revocation ends its connections.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -32,6 +33,7 @@ struct Checked {
 
 pub(crate) struct Shared {
     pub catalog: Arc<Catalog>,
+    pub sources: Arc<SourceCache>,
     pub limits: Limits,
     pub processes: Processes,
     /// The folder for the temporary files of answers.
@@ -48,13 +50,20 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn new(feed: Arc<dyn Feed>, limits: Limits, program: PathBuf, folder: PathBuf) -> Self {
+    pub fn new(
+        feed: Arc<dyn Feed>,
+        sources: Arc<SourceCache>,
+        limits: Limits,
+        program: PathBuf,
+        folder: PathBuf,
+    ) -> Self {
         Self {
             catalog: Arc::new(Catalog::new()),
             processes: Processes::new(program, folder.clone(), &limits),
             answer_memory: Budget::new("answers", limits.answer_memory()),
             answer_disk: Budget::new("answers", limits.disk / 4),
             connections: Budget::new("connections", limits.connection_memory()),
+            sources,
             limits,
             folder,
             feed,

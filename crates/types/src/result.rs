@@ -19,6 +19,8 @@ pub const DROPPED_TABLE: &str = "dropped";
 
 /// Marks the bolt that stores a result.
 pub const RESULT: Setting<Declaration> = Setting::new("squall.result");
+/// Marks the bolt that stores the rows of a keyed source. They are values of [`ROWS_TABLE`], and have no [`Header`].
+pub const SOURCE_ROWS: Setting<Declaration> = Setting::new("squall.source_rows");
 /// The pipelines of the same cluster whose results a spout reads.
 pub const READS_RESULTS: Setting<Vec<String>> = Setting::new("squall.reads_results");
 
@@ -65,19 +67,35 @@ pub struct Declaration {
     pub follows_input: bool,
 }
 
-/// The results that a caller may read.
+/// The results and sources that a caller may read. The default has all results, and no source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scope(Vec<String>);
+pub struct Scope {
+    names: Vec<String>,
+    has_sources: bool,
+}
 
 impl Scope {
     /// The request header in which a master tells its own server the scope of a caller.
     pub const HEADER: &str = "squall-results";
+    /// The request header that the master adds if the caller may read the stored rows of sources.
+    pub const SOURCES_HEADER: &str = "squall-sources";
     /// The most names in the scope of a token.
     pub const MAX_NAMES: usize = 64;
 
     /// Creates a scope from names such as `sales.totals` and `sales.*`. Without any, it has all results.
     pub fn new(names: Vec<String>) -> Self {
-        Self(names)
+        Self { names, has_sources: false }
+    }
+
+    /// Sets whether the scope has the stored rows of all sources. One that names its results never has them.
+    #[must_use]
+    pub fn with_sources(self, has_sources: bool) -> Self {
+        Self { has_sources: has_sources && self.names.is_empty(), ..self }
+    }
+
+    /// Returns `true` if the scope has the stored rows of all sources.
+    pub fn has_sources(&self) -> bool {
+        self.has_sources
     }
 
     /// Returns `true` if a scope can have this name.
@@ -91,12 +109,12 @@ impl Scope {
     pub fn allows(&self, pipeline: &str, result: &str) -> bool {
         let matches =
             |name: &String| name.split_once('.').is_some_and(|it| it == (pipeline, result) || it == (pipeline, "*"));
-        self.0.is_empty() || self.0.iter().any(matches)
+        self.names.is_empty() || self.names.iter().any(matches)
     }
 
     /// Returns `true` if the scope has any result of this pipeline.
     pub fn reaches(&self, pipeline: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|name| name.split_once('.').is_some_and(|it| it.0 == pipeline))
+        self.names.is_empty() || self.names.iter().any(|name| name.split_once('.').is_some_and(|it| it.0 == pipeline))
     }
 }
 
@@ -161,6 +179,7 @@ mod tests {
         let scope = Scope::new(vec!["sales.totals".to_owned(), "traffic.*".to_owned()]);
         assert!(scope.allows("sales", "totals") && scope.allows("traffic", "speeds"));
         assert!(!scope.allows("sales", "totals2") && !scope.allows("sales", "*") && !scope.allows("sale", "totals"));
+        assert!(!scope.with_sources(true).has_sources() && !Scope::default().has_sources());
 
         for invalid in ["", "sales", "*.totals", "sales.", "a.b.c", "a.b,c.d", "a.b*"] {
             assert!(!Scope::is_valid_name(invalid), "{invalid}");

@@ -90,7 +90,7 @@ impl Launcher {
         tokio::join!(self.keep_running(&core), follow_conditions(&core));
     }
 
-    /// Waits until a pipeline has a result, or a client connects.
+    /// Waits until a pipeline has a result, or a client connects or asks for the rows of a source.
     async fn needed(&self, core: &Core) {
         let has_result = async {
             let mut applied = core.shared.applied();
@@ -106,6 +106,7 @@ impl Launcher {
         tokio::select! {
             biased;
             () = has_result => {}
+            () = core.results.wanted.notified() => {}
             Some(_) = OptionFuture::from(port.as_ref().map(TcpStream::readable)) => {}
         }
     }

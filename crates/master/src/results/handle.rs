@@ -8,8 +8,9 @@ use squall_control::Deployed;
 use squall_proto::internal::PipelineCondition;
 use squall_proto::v1;
 use squall_types::cluster::RaftId;
-use squall_types::result::RESULT;
-use tokio::sync::watch;
+use squall_types::result::{Declaration, RESULT, SOURCE_ROWS};
+use squall_types::setting::Setting;
+use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
 /// The most issues that are kept for one master.
@@ -17,15 +18,29 @@ const MAX_ISSUES: usize = 8;
 
 /// Returns the names of the results that a topology's current version has.
 pub(crate) fn declared_results(topology: &Deployed) -> Vec<String> {
+    declared(topology, &RESULT)
+}
+
+/// Returns the names of the keyed sources of a topology's current version, if the masters store their rows.
+pub(crate) fn declared_sources(topology: &Deployed) -> Vec<String> {
+    match &topology.shape().checked().topology().checkpoints {
+        Some(checkpoints) if checkpoints.store.is_default() => declared(topology, &SOURCE_ROWS),
+        _ => Vec::new(),
+    }
+}
+
+fn declared(topology: &Deployed, setting: &Setting<Declaration>) -> Vec<String> {
     // Reading only the name also works for a pipeline of a newer release.
     let components = topology.shape().checked().components().iter();
-    components.filter_map(|it| Some(it.config.get(RESULT.key())?["name"].as_str()?.to_owned())).collect()
+    components.filter_map(|it| Some(it.config.get(setting.key())?["name"].as_str()?.to_owned())).collect()
 }
 
 #[derive(Default)]
 pub(crate) struct ResultServer {
     /// The connection to the server, while it answers.
     pub channel: watch::Sender<Option<Channel>>,
+    /// Notified by each call that needs the server. Without results, no server starts before that.
+    pub wanted: Notify,
     /// The leader's latest report, by topology.
     pub conditions: watch::Sender<HashMap<String, PipelineCondition>>,
     /// Whether this process has ever caught up with a quorum. Before that, its state can be older than the one that it has

@@ -8,5 +8,5 @@ mod handle;
 mod protocol;
 
 pub(crate) use chains::Chains;
-pub(crate) use handle::{ResultServer, declared_results};
+pub(crate) use handle::{ResultServer, declared_results, declared_sources};
 pub use protocol::{ARGUMENT, ChildSettings, FEED_SOCKET, SERVER_SOCKET};

@@ -12,9 +12,9 @@ use super::drain::Drain;
 const ROWS_HELD: Code = Code::new(9020);
 const TABLE: &str = "held";
 
-/// The row of one key. Checkpoints store this type.
+/// The row of one key. Checkpoints store this type, and result servers read its fields in this order.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     pub row: Vec<Value>,
     /// More than 1 only in a table without a key, and 0 only in an entry that is being created. It is negative while
     /// [retractions](squall::Change::Retract) wait for their rows.

@@ -33,6 +33,7 @@ mod versions;
 pub(crate) use batch::{Batch, JoinInput, split_weight};
 pub(crate) use current::CurrentBolt;
 pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
+pub(crate) use held::Stored;
 pub(crate) use output::{MapChanges, Output};
 pub(crate) use over::OverBolt;
 pub(crate) use pace::Pace;

@@ -1,11 +1,27 @@
 //! Adds the spouts that follow a table, and the bolts that turn their rows into changes.
 
+use squall_connectors::facts::History;
 use squall_connectors::registry::{EPHEMERAL_SETTING, OptionError};
 use squall_operators::{UpsertTable, add_upsert_router, add_upserts};
+use squall_sql::NominalType;
+use squall_types::result::{Declaration, FORMAT, Layout, SOURCE_ROWS};
 
 use super::{Builder, Target};
 use crate::connectors::AnySource;
-use crate::model::{Component, Kind};
+use crate::model::{Component, Kind, Pipeline};
+
+impl Pipeline {
+    /// Returns the names of the sources whose rows are stored by a key.
+    pub fn keyed_sources(&self) -> Vec<&str> {
+        self.components.iter().filter(|it| self.source_key(it).is_some()).map(|it| it.id.as_str()).collect()
+    }
+
+    /// Returns the key columns of a source that updates its rows by a key.
+    fn source_key(&self, component: &Component) -> Option<&[usize]> {
+        let Kind::Source { .. } = component.kind else { return None };
+        self.schema_of(component).unique_keys().next().map(Vec::as_slice).filter(|key| !key.is_empty())
+    }
+}
 
 impl Builder<'_> {
     /// Adds an updating spout, and returns its streams of rejected rows. The first spout of those that share a reader
@@ -16,7 +32,10 @@ impl Builder<'_> {
         connector: &dyn AnySource,
     ) -> Result<Vec<(String, String)>, OptionError> {
         let schema = self.pipeline.schema_of(spout);
-        if schema.version_time.is_none() && self.replace_query(spout) {
+        if let Target::Test(fixture) = self.target
+            && schema.version_time.is_none()
+            && fixture.add_source_changes(&mut self.topology, &spout.id, schema)
+        {
             return Ok(Vec::new());
         }
         let is_test = matches!(self.target, Target::Test(_));
@@ -55,9 +74,30 @@ impl Builder<'_> {
         rejected.extend((*name == spout.id).then(|| (source, squall::REJECTED.to_owned())));
         let mut table = self.upsert_table(spout);
         table.counts_records = connector.shares_reader(connector);
+        let declaration = self.declare_rows(spout, format!("{name}.source"));
+
         let bolt = add_upserts(&mut self.topology, &router, &table).parallelism(parallelism).tasks(tasks);
-        let _ = bolt.state_version(schema.version(), schema.version());
+        let bolt = bolt.state_version(schema.version(), schema.version());
+        if let Some(declaration) = declaration {
+            let _ = bolt.config(SOURCE_ROWS.key(), declaration);
+        }
         Ok(rejected)
+    }
+
+    /// Describes the stored rows of a source to their readers, if it has a key. `reader` is the ID of its spout.
+    fn declare_rows(&self, spout: &Component, reader: String) -> Option<serde_json::Value> {
+        let schema = self.pipeline.schema_of(spout);
+        let key = self.pipeline.source_key(spout)?.to_vec();
+        let has_snapshot = spout.source_facts().is_some_and(|facts| facts.history == History::Snapshot);
+
+        let mut declaration = serde_json::json!(Declaration {
+            name: spout.id.clone(),
+            layout: Layout { format: FORMAT, columns: schema.columns.clone(), identity: key.clone(), key, order: None },
+            snapshots: Vec::from_iter(has_snapshot.then_some(reader)),
+            follows_input: false,
+        });
+        NominalType::store(&schema.nominal_types(), &mut declaration["layout"]);
+        Some(declaration)
     }
 
     fn upsert_table(&self, spout: &Component) -> UpsertTable {

@@ -113,6 +113,7 @@ fn table_of<'a>(source: &'a Source, goal: Goal, files: &mut Vec<&'a File>) -> Jo
     JobTable::Stored {
         layout: Cow::Borrowed(&table.layout),
         nominal: Cow::Borrowed(&table.nominal),
+        format: table.rows.format,
         key_groups: table.rows.key_groups,
         bytes: table.bytes,
         tasks,

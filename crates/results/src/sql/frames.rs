@@ -16,6 +16,7 @@ use squall_types::{Column, DataType, Value};
 
 use super::system::Directory;
 use crate::error::Error;
+use crate::table::RowFormat;
 
 /// The work that is wanted for a query.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +52,7 @@ pub(super) enum JobTable<'a> {
     Stored {
         layout: Cow<'a, Layout>,
         nominal: Cow<'a, [NominalType]>,
+        format: RowFormat,
         key_groups: u16,
         bytes: u64,
         /// The runs of each task, if the goal is [`Goal::Rows`].

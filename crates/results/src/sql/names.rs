@@ -9,8 +9,9 @@ use super::calls::{Argument, Call};
 use super::context::Context;
 use super::rewrite::{Name, Needs};
 use super::system::{Directory, Relation, Rows, Viewer};
-use crate::catalog::View;
+use crate::catalog::{Found, View};
 use crate::error::{Error, Kind, Result, suggest};
+use crate::sources::SourceTable;
 use crate::table::Table;
 
 const VERSION: &str = concat!("PostgreSQL 15.0 (Squall ", env!("CARGO_PKG_VERSION"), ")");
@@ -25,6 +26,8 @@ pub(super) enum Source {
 pub(super) struct Inputs {
     /// In the order in which the query names them.
     pub sources: Vec<Source>,
+    /// The keyed sources among them, by position. Their tables have no rows until those are loaded.
+    pub unloaded: Vec<(usize, Arc<SourceTable>)>,
     /// Set if the query calls a function of the catalog.
     pub directory: Option<Directory>,
 }
@@ -40,15 +43,25 @@ fn not_in_catalog(schema: &str, name: &str) -> Error {
     Error::new(Kind::Unknown, format!("`{schema}` has no relation `{name}`"), next_step)
 }
 
+/// Returns the one of `known` that a name refers to.
+fn named<'a>(name: &Name, known: &[&'a str]) -> Option<&'a str> {
+    name.find(known.iter().copied()).map(|position| known[position])
+}
+
 impl Context {
     /// Finds the tables of a query. All its relations and functions see the same catalog.
     pub async fn inputs(&mut self, needs: &Needs) -> Result<Inputs> {
         let mut listing = if needs.catalog.calls_catalog { Some(self.listing().await?) } else { None };
 
         let mut sources = Vec::new();
+        let mut unloaded = Vec::new();
         for table in &needs.tables {
             let Some(relation) = table.relation else {
-                sources.push(Source::Result(self.result(&table.path).await.map_err(|error| error.at(table.offset))?));
+                let found = self.find(&table.path).await.map_err(|error| error.at(table.offset))?;
+                if let Found::Source(source) = &found {
+                    unloaded.push((sources.len(), Arc::clone(source)));
+                }
+                sources.push(Source::Result(Arc::clone(found.outline())));
                 continue;
             };
 
@@ -60,7 +73,7 @@ impl Context {
         }
 
         let directory = listing.filter(|_| needs.catalog.calls_catalog).map(|listing| listing.directory);
-        Ok(Inputs { sources, directory })
+        Ok(Inputs { sources, unloaded, directory })
     }
 
     async fn listing(&self) -> Result<Listing> {
@@ -76,7 +89,7 @@ impl Context {
         Ok(Listing { directory: Directory::new(viewer, &views, &self.scope), views })
     }
 
-    async fn result(&mut self, path: &[Name]) -> Result<Arc<Table>> {
+    async fn find(&mut self, path: &[Name]) -> Result<Found> {
         self.shared.catalog.listed().await?;
 
         let (pipeline, name) = match path {
@@ -89,10 +102,16 @@ impl Context {
         };
 
         let view = self.view(&pipeline).await?;
-        view.table(&name.text, &self.scope).or_else(|error| {
-            let names = view.names(&self.scope);
-            view.table(names[name.find(names.iter().copied()).ok_or(error)?], &self.scope)
-        })
+        match view.find(&name.text, &self.scope) {
+            Ok(Found::Result(table)) => Ok(Found::Result(table)),
+            // A result takes precedence over a source, even if its name differs in case.
+            exact => {
+                match named(name, &view.names(&self.scope)).or_else(|| named(name, &view.source_names(&self.scope))) {
+                    Some(name) => view.find(name, &self.scope),
+                    None => exact,
+                }
+            }
+        }
     }
 
     /// Returns the name of the pipeline that a schema refers to, which may not exist.
@@ -107,11 +126,16 @@ impl Context {
         found.map_or(&schema.text, |position| &views[position].pipeline).clone()
     }
 
-    /// Returns the first pipeline of the search path that has a result, or else the only one of all.
+    /// Returns the first pipeline of the search path that has a result, or else the only one of all. Sources count only
+    /// if no result has the name.
     fn pipeline_of(&self, name: &Name) -> Result<String> {
         let views = self.shared.catalog.views(&self.scope);
-        let owners = views.iter().filter(|view| name.find(view.names(&self.scope).into_iter()).is_some());
-        let owners = Vec::from_iter(owners.map(|view| view.pipeline.as_str()));
+        let mut owners = Vec::from_iter(views.iter().filter(|view| named(name, &view.names(&self.scope)).is_some()));
+        if owners.is_empty() {
+            owners.extend(views.iter().filter(|view| named(name, &view.source_names(&self.scope)).is_some()));
+        }
+
+        let owners = Vec::from_iter(owners.into_iter().map(|view| view.pipeline.as_str()));
         if let Some(first) = self.search_path().into_iter().find(|pipeline| owners.contains(&pipeline.as_str())) {
             return Ok(first);
         }

@@ -12,11 +12,12 @@ use super::answer::Answer;
 use super::context::Context;
 use super::engine::{self, Execution};
 use super::frames::Goal;
-use super::names::Source;
+use super::names::{Inputs, Source};
 use super::outbox::{Deadline, Page};
 use super::statement::Query;
 use crate::error::{Error, Kind, Result};
 use crate::shared::Shared;
+use crate::sources::{Attempts, LoadError, SourceTable};
 use crate::table::{Scan, Table, take_row};
 
 /// A lookup reads up to this many rows on the thread of its connection.
@@ -26,7 +27,7 @@ impl Context {
     /// Runs a query.
     pub async fn select(&mut self, query: &Query, given: &[Parameter]) -> Result<Answer> {
         let parameters = self.parameters(query, given, Goal::Rows).await?;
-        let inputs = self.inputs(&query.needs).await?;
+        let inputs = self.loaded_inputs(query, &parameters).await?;
         let shared = &self.shared;
 
         match (&query.shortcut, inputs.sources.as_slice()) {
@@ -48,6 +49,56 @@ impl Context {
 
         let execution = Execution { query, inputs, parameters: &parameters, time_zone: self.time_zone() };
         Box::pin(engine::run(shared, &execution, Deadline::after(self.time_limit()))).await
+    }
+
+    /// Finds the tables of a query, and loads the rows of its sources.
+    async fn loaded_inputs(&mut self, query: &Query, parameters: &[Parameter]) -> Result<Inputs> {
+        let fixed = self.views.clone();
+        let warnings = self.warnings.len();
+        let mut attempts = Attempts::default();
+
+        loop {
+            let mut inputs = self.inputs(&query.needs).await?;
+            if inputs.unloaded.is_empty() {
+                return Ok(inputs);
+            }
+            let Err((source, error)) = Box::pin(self.load(query, parameters, &mut inputs)).await else {
+                return Ok(inputs);
+            };
+
+            if fixed.contains_key(&source.pipeline) && matches!(error, LoadError::Store(_)) {
+                let cause = format!("the checkpoint that the transaction reads is no longer available: {error}");
+                return Err(Error::new(Kind::Failed, cause, "begin another transaction, and read the source first"));
+            }
+            Box::pin(attempts.wait_for_next(&self.shared.catalog, &source, error)).await?;
+
+            // All tables of a pipeline come from one checkpoint, so the results are found again too.
+            self.views.clone_from(&fixed);
+            self.warnings.truncate(warnings);
+        }
+    }
+
+    /// Replaces the outlines of sources with their tables. An error comes with the source that has caused it.
+    async fn load(
+        &self,
+        query: &Query,
+        parameters: &[Parameter],
+        inputs: &mut Inputs,
+    ) -> std::result::Result<(), (Arc<SourceTable>, LoadError)> {
+        let key = match (&query.shortcut, inputs.sources.as_slice()) {
+            (Some(Shortcut::Lookup(lookup)), [Source::Result(table)]) => {
+                lookup.bind(&table.layout, &table.nominal, parameters, self.time_zone()).and_then(|bound| bound.key)
+            }
+            _ => None,
+        };
+
+        for (position, source) in std::mem::take(&mut inputs.unloaded) {
+            match self.shared.sources.load(&source, key.as_deref()).await {
+                Ok(table) => inputs.sources[position] = Source::Result(table),
+                Err(error) => return Err((source, error)),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the lines of a query's plan.

@@ -23,8 +23,16 @@ pub struct ReadOnlyMap {
 
 impl ReadOnlyMap {
     /// Opens the named map in the runs of a bolt's tasks.
-    pub fn new(name: &str, mut tasks: Vec<Vec<Run>>) -> Self {
-        let table = table_id(name, Kind::Map);
+    pub fn new(name: &str, tasks: Vec<Vec<Run>>) -> Self {
+        Self::open(table_id(name, Kind::Map), tasks)
+    }
+
+    /// Opens the table of a [`ValueState`](crate::ValueState), as a map with one entry for each key.
+    pub fn of_values(name: &str, tasks: Vec<Vec<Run>>) -> Self {
+        Self::open(table_id(name, Kind::Value), tasks)
+    }
+
+    fn open(table: u32, mut tasks: Vec<Vec<Run>>) -> Self {
         for runs in &mut tasks {
             runs.retain(|run| run.may_have(table));
         }

@@ -4,6 +4,7 @@ mod earlier_plan;
 mod edit;
 mod empty_start;
 mod from;
+mod keys;
 mod killed;
 mod list;
 mod masters;

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use squall::store::StoreError;
 use squall_runtime::checkpoint::format::{Checkpoint, Item, KeyState, Manifest};
 use squall_runtime::checkpoint::storage::Hold;
+use squall_types::result::Layout;
 use squall_types::topology::StateLayout;
 
-use super::SourceArgs;
 use super::source::{Source, no_checkpoint};
+use super::{SourceArgs, keys};
 use crate::client::Session;
 use crate::error::CliError;
 use crate::output::{View, utc};
@@ -25,7 +26,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct StateArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Bolt name
+    /// Name of a bolt or a keyed source
     bolt: String,
     /// A value of the key, as JSON or text; repeat it for each column
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
@@ -35,21 +36,39 @@ pub struct StateArgs {
 /// Shows a key's values and timers.
 pub async fn run(args: &StateArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let source = args.source.open(session).await?;
-    let parse = |text: &String| serde_json::from_str(text).unwrap_or_else(|_| squall::Value::from(text.as_str()));
-    let key: Vec<_> = args.for_key.iter().map(parse).collect();
     let (checkpoint, hold) = hold(&source).await?;
-    let read = async {
-        let manifest = Manifest::read(source.store.clone(), &checkpoint).await?;
-        let tables = manifest.inspect(&source.store, &args.bolt, &key, LIMIT + 1).await?;
-        Ok::<_, StoreError>((tables, manifest.layout_of(&args.bolt).cloned()))
-    };
-    let read = tokio::time::timeout(READ_TIMEOUT, read).await;
+    let read = tokio::time::timeout(READ_TIMEOUT, read(args, &source, checkpoint)).await;
     // Ignore errors, because a hold expires after an hour.
     let _ = hold.release().await;
 
     let read = read.map_err(|_| no_checkpoint("the checkpoint store does not answer"))?;
-    let (tables, layout) = read.map_err(|error| source.explain(error))?;
-    session.show(&Shown { checkpoint, key, tables, layout })
+    session.show(&read.map_err(|error| source.explain(error))?)
+}
+
+/// Reads the state of the first key that the arguments can stand for and that has any.
+async fn read(args: &StateArgs, source: &Source, checkpoint: Checkpoint) -> Result<Shown, StoreError> {
+    let manifest = Manifest::read(source.store.clone(), &checkpoint).await?;
+    let rows = manifest.source_of(&args.bolt).and_then(|it| serde_json::from_value::<Layout>(it.layout.clone()).ok());
+    let key_types = |rows: &Layout| rows.key.iter().map_while(|at| Some(rows.columns.get(*at)?.data_type)).collect();
+    let types: Vec<_> = rows.as_ref().map_or_default(key_types);
+
+    let candidates = keys::candidates(&args.for_key, &types);
+    let mut shown = Shown {
+        checkpoint,
+        key: candidates[0].clone(),
+        tables: Vec::new(),
+        layout: manifest.layout_of(&args.bolt).cloned(),
+        rows,
+    };
+
+    for key in candidates {
+        shown.tables = manifest.inspect(&source.store, &args.bolt, &key, LIMIT + 1).await?;
+        if !shown.tables.is_empty() {
+            shown.key = key;
+            break;
+        }
+    }
+    Ok(shown)
 }
 
 /// Protects the newest checkpoint from deletion.
@@ -69,13 +88,33 @@ struct Shown {
     key: Vec<squall::Value>,
     tables: Vec<KeyState>,
     layout: Option<StateLayout>,
+    /// Set if the bolt stores the rows of a keyed source.
+    rows: Option<Layout>,
 }
 
 impl Shown {
+    /// Returns a source's row as an object, or as an array if its columns are unknown.
+    fn row(&self, values: &[squall::Value]) -> Value {
+        let Some(rows) = &self.rows else { return json!(values) };
+
+        let mut row = serde_json::Map::new();
+        for (column, value) in rows.columns.iter().zip(values) {
+            let mut text = Vec::new();
+            squall_formats::write_typed_json(value, column.data_type, &mut text);
+
+            // A JSON value would round a wide decimal.
+            let is_wide = squall_types::Decimal::from_wide(value).is_some();
+            let parsed = serde_json::from_slice(&text).ok().filter(|_| !is_wide);
+            row.insert(column.name.clone(), parsed.unwrap_or_else(|| String::from_utf8_lossy(&text).into()));
+        }
+        row.into()
+    }
+
     /// Returns a table's first entries. A value of an unknown type is described by its size.
     fn entries(&self, table: &KeyState) -> Vec<Value> {
         let show = |item: &Item| match item {
-            Item::Value(bytes) => squall_operators::key_state_json(&table.form, bytes, &self.key, self.layout.as_ref())
+            Item::Value(bytes) => squall_operators::source_row_json(&table.form, bytes, |values| self.row(values))
+                .or_else(|| squall_operators::key_state_json(&table.form, bytes, &self.key, self.layout.as_ref()))
                 .unwrap_or_else(|| json!({ "encoded_bytes": bytes.len() })),
             Item::Timer(at) => json!(at.to_string()),
         };
@@ -92,7 +131,7 @@ impl View for Shown {
             lines.extend(self.entries(table).iter().map(|entry| format!("  {entry}")));
             lines.extend((table.items.len() > LIMIT).then(|| "  and more".to_owned()));
         }
-        lines.extend(self.tables.is_empty().then(|| "no state; a value must have the type of its column".to_owned()));
+        lines.extend(self.tables.is_empty().then(|| "no state".to_owned()));
         lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
     }
 

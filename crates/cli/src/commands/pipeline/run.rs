@@ -109,6 +109,15 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     }
 }
 
+/// Returns `true` if a run starts a result server.
+fn serves_results(args: &RunArgs, pipeline: &Pipeline, outline: &Outline) -> bool {
+    // A server needs checkpoints and two ports, so sources alone get one only on request.
+    let serves_sources = args.pg_port.is_some() && pipeline.has_checkpoints() && !pipeline.keyed_sources().is_empty();
+
+    // Without the dashboard, a run whose input ends would take its results with it.
+    (serves_sources || !pipeline.results().is_empty()) && (args.ui || !outline.bounded)
+}
+
 /// Runs one version of the file. If a `supervisor` is given, it receives the handle that stops the run, and is
 /// responsible for signals.
 pub(super) fn run_once(
@@ -130,8 +139,7 @@ pub(super) fn run_once(
     }
     let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
 
-    // Without the dashboard, a run whose input ends would take its results with it.
-    let serves_results = !pipeline.results().is_empty() && (args.ui || !outline.bounded);
+    let serves_results = serves_results(args, &pipeline, &outline);
     let mut topology = match serves_results && !resumes {
         true => pipeline.local_with_results(options.cores)?,
         false => pipeline.local(options.cores, resumes)?,

@@ -52,8 +52,9 @@ impl LocalResults {
         has_dashboard: bool,
         output: Output,
     ) -> Result<Option<Grpc>, CliError> {
-        let names = pipeline.results().into_iter().map(str::to_owned).collect();
-        self.folder.set(pipeline.name().to_owned(), names, state.to_owned());
+        let results = pipeline.results().into_iter().map(str::to_owned).collect();
+        let sources = pipeline.keyed_sources().into_iter().map(str::to_owned).collect();
+        self.folder.set(pipeline.name().to_owned(), results, sources, state.to_owned());
 
         let mut running = self.running.lock();
         if running.is_none() {

@@ -11,7 +11,7 @@ use squall_types::topology::{Form, StateLayout};
 use squall_types::{Value, codes};
 
 use super::disk::local_error;
-use super::{Manifest, load_runs};
+use super::{Manifest, ResultEntry, load_runs};
 use crate::store::{Store, StoreError};
 
 /// A key's entries in one table.
@@ -28,6 +28,12 @@ impl Manifest {
     /// Returns the layout of a bolt's keyed state, if the checkpoint records one.
     pub fn layout_of(&self, bolt: &str) -> Option<&StateLayout> {
         self.components.iter().find(|it| it.id() == bolt)?.layout.as_ref()
+    }
+
+    /// Returns the entry of a bolt that stores the rows of a keyed source.
+    pub fn source_of(&self, bolt: &str) -> Option<&ResultEntry> {
+        let component = self.components.iter().find(|it| it.id() == bolt)?;
+        self.sources.iter().find(|it| it.component == component.name)
     }
 
     /// Returns up to `limit` entries of a key from each of a bolt's tables that contains the key. Downloads only the

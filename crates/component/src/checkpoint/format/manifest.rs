@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
 use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
-use squall_types::result::RESULT;
+use squall_types::result::{RESULT, SOURCE_ROWS};
 use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Component, Keying, key_groups_of_task};
@@ -52,9 +52,12 @@ pub struct Manifest {
     /// The results that clients can read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<ResultEntry>,
+    /// The keyed sources, whose stored rows clients can read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<ResultEntry>,
 }
 
-/// Describes a result to the server that reads it.
+/// Describes a result, or the stored rows of a source, to the server that reads it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultEntry {
     /// The name under which clients read it.
@@ -237,12 +240,13 @@ impl Manifest {
             plan: PLAN.get(&topology.topology().config),
             rebuild: REBUILD.get(&topology.topology().config).map_or(0, |it| it.number),
             results: Vec::new(),
+            sources: Vec::new(),
         }
     }
 
-    /// Lists the results of `topology`. `previous` has those of the checkpoint before, and `restored_version` is the
-    /// topology version that wrote the checkpoint from which this generation began. `ends_rebuild` says whether this
-    /// checkpoint ends the topology's rebuild.
+    /// Lists the results and the keyed sources of `topology`. `previous` has the results of the checkpoint before, and
+    /// `restored_version` is the topology version that wrote the checkpoint from which this generation began.
+    /// `ends_rebuild` says whether this checkpoint ends the topology's rebuild.
     pub fn list_results(
         &mut self,
         topology: &Checked,
@@ -254,11 +258,7 @@ impl Manifest {
         let is_rollback = restored_version > self.topology_version && !ends_rebuild;
         let is_unopened = |it: &&Component| self.tasks_of(it.stored_name()).iter().any(|task| task.is_unopened);
         let is_complete = ends_rebuild && REBUILD.get(&topology.topology().config).is_some_and(|it| it.since.is_none());
-        let has_loaded = |id: &String| {
-            let spout = topology.components().iter().find(|it| it.id.as_str() == id);
-            let tasks = spout.map_or(&[][..], |spout| self.tasks_of(spout.stored_name()));
-            !tasks.is_empty() && tasks.iter().all(|task| task.has_loaded)
-        };
+        let has_loaded = |id: &String| self.has_loaded(topology, id);
 
         let mut results = Vec::new();
         for bolt in topology.components() {
@@ -288,6 +288,36 @@ impl Manifest {
             });
         }
         self.results = results;
+        self.sources = topology.components().iter().filter_map(|bolt| self.source_entry(topology, bolt)).collect();
+    }
+
+    /// Describes a bolt, if it stores the rows of a keyed source.
+    fn source_entry(&self, topology: &Checked, bolt: &Component) -> Option<ResultEntry> {
+        let declared = SOURCE_ROWS.get(&bolt.config)?;
+
+        // A source with stored rows has reached its input in an earlier generation.
+        let is_empty = !self.tasks_of(bolt.stored_name()).iter().any(TaskEntry::has_state);
+        let is_unopened = |it: &&Component| self.tasks_of(it.stored_name()).iter().any(|task| task.is_unopened);
+        let is_unopened = is_empty && upstream(topology, &bolt.id).iter().any(is_unopened);
+
+        Some(ResultEntry {
+            component: bolt.stored_name().to_owned(),
+            layout: bolt.config[SOURCE_ROWS.key()]["layout"].clone(),
+            // No subscriber follows these rows, so no earlier position counts.
+            since: self.id.number,
+            complete_since: self.id.number,
+            is_loaded: declared.snapshots.iter().all(|id| self.has_loaded(topology, id)) && !is_unopened,
+            unopened_source: is_unopened.then(|| declared.name.clone()),
+            has_lost_rows: false,
+            name: declared.name,
+        })
+    }
+
+    /// Returns `true` if all tasks of a spout have read their first snapshot.
+    fn has_loaded(&self, topology: &Checked, spout: &str) -> bool {
+        let spout = topology.components().iter().find(|it| it.id.as_str() == spout);
+        let tasks = spout.map_or(&[][..], |spout| self.tasks_of(spout.stored_name()));
+        !tasks.is_empty() && tasks.iter().all(|task| task.has_loaded)
     }
 
     /// Reads the manifest of a committed checkpoint.

@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use squall_state::{Pool, ReadOnlyMap, Run, Segment, SegmentInfo, SegmentLoader};
+use squall_state::{Pool, ReadOnlyMap, Run, Segment};
 
-use super::disk::local_error;
 use super::part::CONCURRENT_PARTS;
-use super::run_index::Segments;
-use super::runs::RunEntry;
-use super::{CheckpointId, Manifest, ResultEntry, Section};
+use super::{Manifest, ResultEntry, RunList, SegmentId};
 use crate::store::{Store, StoreError};
 
 /// The runs of one result in one checkpoint. The default has none.
@@ -18,10 +15,9 @@ use crate::store::{Store, StoreError};
 pub struct ResultRuns {
     /// Each run comes with the number of a checkpoint that has all of its entries.
     tasks: Vec<Vec<(u64, Run)>>,
-    /// By size and checksum. The next checkpoint shares most of them.
-    segments: BTreeMap<(usize, u64), Arc<Segment>>,
-    /// The contents of the index files, by name.
-    indexes: BTreeMap<String, Arc<Segments>>,
+    /// The next checkpoint shares most of them.
+    segments: BTreeMap<SegmentId, Arc<Segment>>,
+    list: RunList,
 }
 
 impl Manifest {
@@ -52,66 +48,30 @@ impl ResultRuns {
         result: &ResultEntry,
         partial: &mut Self,
     ) -> Result<Self, StoreError> {
-        let mut next = Self::default();
-        let mut listed = Vec::new();
-        for task in manifest.tasks_of(&result.component) {
-            let mut runs = Vec::new();
-            for entry in &task.runs.runs {
-                runs.push((entry, self.list(store, entry, &mut next).await?));
-            }
-            listed.push(runs);
-        }
+        let list = self.list.advance(store, manifest, &result.component).await?;
+        let groups = 0..manifest.key_groups;
 
-        let mut missing = BTreeMap::new();
-        for (info, section) in listed.iter().flatten().flat_map(|(_, segments)| segments.iter()) {
-            let id = (info.bytes, info.checksum);
+        let mut known = BTreeMap::new();
+        let mut missing = Vec::new();
+        for (id, listed) in list.segments(&groups) {
             match self.segments.get(&id).or_else(|| partial.segments.get(&id)) {
-                Some(segment) => _ = next.segments.insert(id, Arc::clone(segment)),
-                None => _ = missing.insert(id, download(&**store, pool, info, section)),
+                Some(segment) => _ = known.insert(id, Arc::clone(segment)),
+                None => missing.push(listed.download(&**store, pool)),
             }
         }
 
-        partial.segments.clone_from(&next.segments);
-        let mut downloads = stream::iter(Vec::from_iter(missing.into_values())).buffer_unordered(CONCURRENT_PARTS);
+        partial.segments = known;
+        let mut downloads = stream::iter(missing).buffer_unordered(CONCURRENT_PARTS);
         while let Some(segment) = downloads.try_next().await? {
             partial.segments.insert((segment.info().bytes, segment.info().checksum), Arc::new(segment));
         }
-        next.segments.clone_from(&partial.segments);
+        drop(downloads);
 
-        for runs in &listed {
-            let assembled = runs.iter().map(|(entry, segments)| next.assemble(entry, segments)).collect();
-            next.tasks.push(assembled);
-        }
-        Ok(next)
+        Ok(Self { tasks: list.open(&groups, &partial.segments), segments: partial.segments.clone(), list })
     }
 
-    /// Returns the segments of a run, and records its index file in `next`.
-    async fn list(&self, store: &Arc<dyn Store>, run: &RunEntry, next: &mut Self) -> Result<Arc<Segments>, StoreError> {
-        let Some(index) = &run.index else { return Ok(Arc::new(run.segments.clone())) };
-
-        let segments = match self.indexes.get(index.name()) {
-            Some(known) => Arc::clone(known),
-            None => Arc::new(index.read(store).await?),
-        };
-        next.indexes.insert(index.name().to_owned(), Arc::clone(&segments));
-        Ok(segments)
-    }
-
-    fn assemble(&self, entry: &RunEntry, listed: &Segments) -> (u64, Run) {
-        let segments = listed.iter().map(|(info, _)| Arc::clone(&self.segments[&(info.bytes, info.checksum)]));
-
-        // A file is named after the checkpoint that wrote it, and cannot have later entries.
-        let files = listed.iter().flat_map(|(_, section)| section.files());
-        let newest = files.map(|name| CheckpointId::of_file(name).map_or(u64::MAX, |id| id.number)).max();
-
-        (
-            newest.unwrap_or(u64::MAX),
-            Run { segments: segments.collect(), groups: entry.groups.clone(), keys: entry.keys },
-        )
-    }
-
-    /// Iterates over the size and the checksum of each segment, which together identify it.
-    pub fn segment_ids(&self) -> impl Iterator<Item = (usize, u64)> {
+    /// Iterates over its segments.
+    pub fn segment_ids(&self) -> impl Iterator<Item = SegmentId> {
         self.segments.keys().copied()
     }
 
@@ -122,17 +82,4 @@ impl ResultRuns {
         let newer = |runs: &Vec<(u64, Run)>| runs.iter().filter(|it| it.0 > known).map(|it| it.1.clone()).collect();
         ReadOnlyMap::new(table, self.tasks.iter().map(newer).collect())
     }
-}
-
-async fn download(
-    store: &dyn Store,
-    pool: &Arc<Pool>,
-    info: &SegmentInfo,
-    section: &Section,
-) -> Result<Segment, StoreError> {
-    let mut loader = SegmentLoader::new(pool);
-    for piece in 0..section.piece_ends().len() {
-        loader.write(&section.read_piece(store, piece).await?).map_err(local_error)?;
-    }
-    loader.finish(info).map_err(local_error)
 }

@@ -17,7 +17,7 @@ use squall_proto::internal::{
 };
 use squall_proto::v1;
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
-use squall_types::cluster::{Revision, TopologyName};
+use squall_types::cluster::{Revision, Role, TopologyName};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status};
 use super::{conditions, read};
 use crate::api::fault::Fault;
 use crate::core::Core;
-use crate::results::declared_results;
+use crate::results::{declared_results, declared_sources};
 use crate::stores::bucket;
 use crate::tokens::Caller;
 
@@ -50,13 +50,28 @@ pub(crate) struct FeedService {
     pub own_server: Option<Channel>,
 }
 
+/// The names of the tables that a pipeline's current version has.
+struct Tables {
+    results: Vec<String>,
+    sources: Vec<String>,
+}
+
+impl Tables {
+    /// Returns `None` if the topology has none.
+    fn of(topology: &Deployed) -> Option<Self> {
+        let results = declared_results(topology);
+        let sources = declared_sources(topology);
+        (!results.is_empty() || !sources.is_empty()).then_some(Self { results, sources })
+    }
+}
+
 struct Watcher {
     core: Arc<Core>,
     /// Whether the caller is this master's own server, which cannot move to another master.
     is_own: bool,
     applied: watch::Receiver<Revision>,
     conditions: watch::Receiver<HashMap<String, PipelineCondition>>,
-    declared: Vec<(TopologyName, Vec<String>)>,
+    declared: Vec<(TopologyName, Tables)>,
     /// The time at which `declared` was read, and the state's revision then.
     listed: Option<(Instant, Revision)>,
     sent: BTreeMap<String, FedPipeline>,
@@ -109,13 +124,13 @@ impl Watcher {
         let conditions = self.conditions.borrow_and_update();
         let state = self.core.read();
         if self.listed.is_none_or(|(at, revision)| revision != state.revision() && at.elapsed() >= LIST_EVERY) {
-            let all = state.topologies().iter().map(|(name, topology)| (name.clone(), declared_results(topology)));
-            self.declared = all.filter(|(_, results)| !results.is_empty()).collect();
+            let all = state.topologies().iter();
+            self.declared = all.filter_map(|(name, topology)| Some((name.clone(), Tables::of(topology)?))).collect();
             self.listed = Some((Instant::now(), state.revision()));
         }
 
         let mut current = BTreeMap::new();
-        for (name, results) in &self.declared {
+        for (name, tables) in &self.declared {
             let Some(topology) = state.topology(name) else { continue };
             let head = state.topology_cell(name, HEAD_KEY).map(|cell| Bytes::from_owner(cell.value.clone()));
             let condition = conditions.get(name.as_str()).cloned().unwrap_or_default();
@@ -123,7 +138,8 @@ impl Watcher {
             let pipeline = FedPipeline {
                 name: name.to_string(),
                 head: head.unwrap_or_default(),
-                results: results.clone(),
+                results: tables.results.clone(),
+                sources: tables.sources.clone(),
                 health: condition.health,
                 idle: condition.idle,
                 is_at_rest: condition.is_at_rest,
@@ -193,7 +209,8 @@ impl ResultFeed for FeedService {
         let lookup = |hash: &_| self.core.read().token(hash, now).map(|(_, token)| token.clone());
         let caller =
             Caller::identify(header.as_deref(), &Ok(None), lookup, now, self.requires_tokens).map_err(Fault::from)?;
-        Ok(Response::new(ResultScope { results: caller.results().map_err(Fault::from)?.to_vec() }))
+        let results = caller.results().map_err(Fault::from)?.to_vec();
+        Ok(Response::new(ResultScope { results, has_sources: caller.require_role(Role::Operate).is_ok() }))
     }
 
     async fn report(&self, request: Request<ReportIssuesRequest>) -> Reply<ReportIssuesResponse> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
+use squall_control::Deployed;
 use squall_daemon::{Outbox, STALL_TIME, Stalled};
 use squall_proto::v1::results_client::ResultsClient;
 use squall_proto::v1::results_server::Results;
@@ -11,13 +12,14 @@ use squall_proto::{Failure, v1};
 use squall_types::result::Scope;
 use squall_types::{Code, codes};
 use tokio::sync::Semaphore;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use super::read;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
-use crate::results::declared_results;
+use crate::results::{declared_results, declared_sources};
 
 const READER_DROPPED: Code = Code::new(7219);
 /// The time for which a call waits for the server to start.
@@ -64,22 +66,31 @@ impl ResultsService {
         Self { core, reads: Arc::new(Semaphore::new(MAX_READS)) }
     }
 
-    fn has_server(&self) -> bool {
+    /// Returns `true` if the server runs, or a pipeline has a table that it could serve to the caller.
+    fn has_server(&self, sees_rows: bool) -> bool {
+        let has_table =
+            |it: &Deployed| !declared_results(it).is_empty() || sees_rows && !declared_sources(it).is_empty();
         let is_running = self.core.results.channel.borrow().is_some();
-        is_running || self.core.read().topologies().values().any(|topology| !declared_results(topology).is_empty())
+        is_running || self.core.read().topologies().values().any(has_table)
     }
 
     /// Returns a client of the server, and the request with its caller's scope.
     async fn pass<T: Send>(&self, request: Request<T>) -> Answer<(ResultsClient<Channel>, Request<T>)> {
         let scope = read::context(&request)?.caller.results()?.join(" ");
+        let sees_rows = read::context(&request)?.sees_rows();
+
         let mut request = Request::new(request.into_inner());
         request.metadata_mut().insert(Scope::HEADER, scope.parse().map_err(|error| Fault::field("token", error))?);
+        if sees_rows {
+            request.metadata_mut().insert(Scope::SOURCES_HEADER, AsciiMetadataValue::from_static("true"));
+        }
 
-        if !self.has_server() {
+        if !self.has_server(sees_rows) {
             let next_step = "apply a pipeline that has a [result.NAME] section";
             return Err(Fault::new(tonic::Code::NotFound, codes::UNKNOWN_RESULT, "no pipeline has results", next_step));
         }
 
+        self.core.results.wanted.notify_one();
         let mut channel = self.core.results.channel.subscribe();
         let started = tokio::time::timeout(START_TIME, channel.wait_for(Option::is_some)).await;
         let Some(channel) = started.ok().and_then(|channel| channel.ok()?.clone()) else {
@@ -99,7 +110,7 @@ impl Results for ResultsService {
     type FollowStream = Stream<v1::ResultEvent>;
 
     async fn list(&self, request: Request<v1::ListResultsRequest>) -> Reply<v1::ListResultsResponse> {
-        if !self.has_server() {
+        if !self.has_server(read::context(&request)?.sees_rows()) {
             return Ok(Response::new(v1::ListResultsResponse::default()));
         }
         let (mut server, request) = self.pass(request).await?;

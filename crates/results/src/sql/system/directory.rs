@@ -1,6 +1,6 @@
 //! The schemas and relations that one caller sees, with their OIDs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -79,6 +79,8 @@ pub(crate) struct Directory {
     pub(super) classes: BTreeMap<u32, Class>,
     /// The OIDs of the classes with each name.
     by_name: BTreeMap<String, Vec<u32>>,
+    /// The OIDs of the tables that are sources, and of their indexes.
+    sources: BTreeSet<u32>,
 }
 
 /// Derives an OID from a name, so that it is the same on every server and after a restart. It is the first of a block.
@@ -146,30 +148,41 @@ impl PrimaryKey<'_> {
 }
 
 impl Directory {
-    /// Lists the results of `views` that are in the scope.
+    /// Lists the results and sources of `views` that are in the scope.
     pub fn new(viewer: Viewer, views: &[Arc<View>], scope: &Scope) -> Self {
         let mut directory = Self::of_system(viewer);
 
         for view in views.iter().filter(|view| !Relation::is_system_schema(&view.pipeline)) {
-            let names = view.names(scope);
-            for name in &names {
-                let Ok(table) = view.table(name, scope) else {
-                    directory.add_result(&view.pipeline, name, Vec::new(), &[], 0);
-                    continue;
-                };
+            let sources = view.source_names(scope);
+            let names = [view.names(scope), sources.clone()].concat();
 
-                let columns = table.layout.columns.iter().zip(&table.nominal);
-                let attributes = columns.map(|(column, nominal)| Attribute::of(column, *nominal)).collect();
-                let oid = directory.add_result(&view.pipeline, name, attributes, &table.layout.identity, table.bytes);
+            for name in &names {
+                let oid = directory.add_table(view, name, scope);
                 directory.add_index(oid, &names);
+                if sources.contains(name) {
+                    directory.sources.extend([oid, oid + 1]);
+                }
             }
         }
         directory
     }
 
+    /// Adds a result or a source, and returns its OID.
+    fn add_table(&mut self, view: &View, name: &str, scope: &Scope) -> u32 {
+        let Ok(found) = view.find(name, scope) else {
+            return self.add_result(&view.pipeline, name, Vec::new(), &[], 0);
+        };
+
+        let table = found.outline();
+        let columns = table.layout.columns.iter().zip(&table.nominal);
+        let attributes = columns.map(|(column, nominal)| Attribute::of(column, *nominal)).collect();
+        self.add_result(&view.pipeline, name, attributes, &table.layout.identity, table.bytes)
+    }
+
     pub(super) fn of_system(viewer: Viewer) -> Self {
         let schemas = BTreeMap::from([(CATALOG.to_owned(), CATALOG_OID), (INFORMATION.to_owned(), INFORMATION_OID)]);
-        let mut directory = Self { viewer, schemas, classes: BTreeMap::new(), by_name: BTreeMap::new() };
+        let mut directory =
+            Self { viewer, schemas, classes: BTreeMap::new(), by_name: BTreeMap::new(), sources: BTreeSet::new() };
 
         for relation in RELATIONS.iter().filter(|relation| relation.form != Form::Function) {
             directory.add(Class::of_system(relation));
@@ -258,9 +271,13 @@ impl Directory {
     }
 
     /// Returns the class that a name without a schema refers to: the first on the search path, or else the only one.
+    /// Sources count only if nothing else has the name.
     fn unqualified(&self, name: &str) -> Option<&Class> {
         let all = self.by_name.get(name)?.iter().map(|oid| &self.classes[oid]);
-        let candidates = Vec::from_iter(all.filter(|class| class.schema != INFORMATION));
+        let mut candidates = Vec::from_iter(all.filter(|class| class.schema != INFORMATION));
+        if candidates.iter().any(|class| !self.sources.contains(&class.oid)) {
+            candidates.retain(|class| !self.sources.contains(&class.oid));
+        }
 
         let mut path = [CATALOG].into_iter().chain(self.viewer.search_path.iter().map(String::as_str));
         let first = path.find_map(|schema| candidates.iter().find(|class| class.schema == schema));
@@ -292,10 +309,14 @@ impl Directory {
         }
     }
 
-    /// Returns the pipelines in which a name without a schema is found: those on the search path, and then the others.
+    /// Returns the pipelines in which a name without a schema is found: those on the search path, then those with
+    /// results, and then the others.
     pub fn searched_schemas(&self) -> Vec<&str> {
+        let results = self.classes.values().filter(|class| !self.sources.contains(&class.oid));
+        let with_results = BTreeSet::from_iter(results.map(|class| &class.schema));
+
         let mut searched = Vec::new();
-        for name in self.viewer.search_path.iter().chain(self.schemas.keys()).map(String::as_str) {
+        for name in self.viewer.search_path.iter().chain(with_results).chain(self.schemas.keys()).map(String::as_str) {
             if self.schemas.contains_key(name) && !Relation::is_system_schema(name) && !searched.contains(&name) {
                 searched.push(name);
             }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use squall_sql::physical::{Access, Bounds, StoredFacts};
 use squall_sql::{NominalType, StreamSchema};
-use squall_state::{KeyRanges, Pool, PoolOptions, ReadOnlyMap, Run, Segment, SegmentData, SegmentInfo, SortKey};
-use squall_types::result::{Layout, ROWS_TABLE};
+use squall_state::{KeyRanges, Pool, PoolOptions, Run, Segment, SegmentData, SegmentInfo, SortKey};
+use squall_types::result::Layout;
 use squall_types::{Column, Value};
 
 use crate::error::{Error, Result};
 use crate::sql::frames::{JobRun, JobSegment, JobTable};
-use crate::table::{StoredRows, decode_columns, decode_entry};
+use crate::table::{StoredRows, decode_columns};
 
 /// A step reads at most this many entries, and about this many bytes. Each step must find its place in the runs again.
 const STEP_ENTRIES: usize = 4_096;
@@ -46,12 +46,12 @@ impl Table {
                 JobTable::Supplied { columns, rows } => {
                     Self::Supplied { columns: columns.into_owned(), rows: rows.into_owned().into() }
                 }
-                JobTable::Stored { layout, nominal, key_groups, bytes, tasks } => {
+                JobTable::Stored { layout, nominal, format, key_groups, bytes, tasks } => {
                     let open_runs =
                         |runs: Vec<_>| runs.into_iter().map(|run| open_run(run, &pool, &mut files)).collect();
                     let tasks = tasks.into_iter().map(open_runs).collect::<Result<_>>()?;
 
-                    let rows = StoredRows { map: ReadOnlyMap::new(ROWS_TABLE, tasks), key_groups };
+                    let rows = StoredRows::open(format, tasks, key_groups);
                     Self::Stored(Arc::new(Stored {
                         layout: layout.into_owned(),
                         nominal: nominal.into_owned(),
@@ -67,7 +67,9 @@ impl Table {
     pub fn schema(&self) -> StreamSchema {
         match self {
             Self::Supplied { columns, .. } => StreamSchema::new(columns.clone()),
-            Self::Stored(it) => StreamSchema::new(it.layout.columns.clone()).with_nominal_types(&it.nominal),
+            Self::Stored(it) => StreamSchema::new(it.layout.columns.clone())
+                .with_nominal_types(&it.nominal)
+                .with_primary_key(it.layout.identity.clone()),
         }
     }
 
@@ -204,7 +206,7 @@ impl StoredReader {
             Rest::All | Rest::Ranges(_) => None,
         };
         let mut read = |value: &[u8]| {
-            let (header, encoded) = decode_entry(value)?;
+            let (header, encoded) = table.rows.format.decode(value)?;
             if header.is_removed {
                 return Ok(true);
             }

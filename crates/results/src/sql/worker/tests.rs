@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{RngSeed, TestRunner};
 use squall_sql::{NominalType, Parameter};
-use squall_state::{MapState, Pool, PoolOptions, ReadOnlyMap, Run, SortKey, Store};
+use squall_state::{MapState, Pool, PoolOptions, Run, SortKey, Store};
 use squall_types::result::{FORMAT, Header, Layout, ROWS_TABLE};
 use squall_types::{Column, DataType, Decimal, Timestamp, ToValue as _, Value};
 
@@ -17,7 +17,7 @@ use crate::error::Kind;
 use crate::sql::engine::run_of;
 use crate::sql::frames::{Description, JobTable};
 use crate::sql::statement::{Form, Statement};
-use crate::table::{StoredRows, take_row};
+use crate::table::{RowFormat, StoredRows, take_row};
 
 /// Few enough that the keys of a group fill several blocks.
 const KEY_GROUPS: u16 = 4;
@@ -80,7 +80,7 @@ impl Fixture {
         let pool = Pool::new(PoolOptions { memory: 32 << 10, ..PoolOptions::default() });
         let large = Pool::new(PoolOptions::default());
         let mut stores = [pool, large].map(|pool| Store::new(pool, 1));
-        let places = StoredRows { map: ReadOnlyMap::new(ROWS_TABLE, Vec::new()), key_groups: KEY_GROUPS };
+        let places = StoredRows::open(RowFormat::Result, Vec::new(), KEY_GROUPS);
         let mut current = BTreeMap::new();
         let mut tasks = Vec::new();
 
@@ -130,7 +130,14 @@ impl Fixture {
         let tasks = self.tasks.iter().map(|runs| runs.iter().map(|run| run_of(run, files)).collect()).collect();
         let bytes = 100 * self.rows.len() as u64;
         let nominal = vec![NominalType::Own; self.layout.columns.len()].into();
-        JobTable::Stored { layout: Cow::Borrowed(&self.layout), nominal, key_groups: KEY_GROUPS, bytes, tasks }
+        JobTable::Stored {
+            layout: Cow::Borrowed(&self.layout),
+            nominal,
+            format: RowFormat::Result,
+            key_groups: KEY_GROUPS,
+            bytes,
+            tasks,
+        }
     }
 }
 

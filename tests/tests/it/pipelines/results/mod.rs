@@ -4,6 +4,7 @@ mod bank;
 mod catalog;
 mod clients;
 mod nominal;
+mod rows;
 mod sessions;
 mod source;
 mod subscriber;

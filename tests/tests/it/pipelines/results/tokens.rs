@@ -10,6 +10,7 @@ use crate::pipelines::site::Site;
 #[tokio::test]
 async fn tokens_see_only_what_they_may() {
     let site = Site::new(Whole::guarded());
+    super::rows::an_operator_reads_the_rows_of_sources(&site);
     a_token_reads_only_its_results(&site);
     site.cluster.json(&["kill", "shop"]).unwrap();
     crate::pipelines::privacy::the_read_role_sees_no_row(&site);

@@ -17,10 +17,13 @@ const MAX_QUERY_SECONDS: u64 = 3_600;
 /// The columns of an answer, and its rows as JSON arrays.
 type Answer = (Vec<Column>, Vec<String>);
 
-/// Returns the results that the caller may read.
+/// Returns the results, and then the sources, that the caller may read.
 pub(super) fn list(settings: &Settings) -> Result<Vec<v1::ResultInfo>, CliError> {
     let call = |link| async move { ResultsClient::new(link).list(v1::ListResultsRequest::default()).await };
-    on_runtime(async { Ok(Client::new(settings)?.ask(call).await?.results) })
+    on_runtime(async {
+        let listed = Client::new(settings)?.ask(call).await?;
+        Ok([listed.results, listed.sources].concat())
+    })
 }
 
 /// Runs a query. Returns `None` if Ctrl-C has stopped it.
