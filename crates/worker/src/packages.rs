@@ -22,6 +22,8 @@ use crate::token::TokenFile;
 const RETENTION: Duration = Duration::from_secs(600);
 /// The timeout for a master's response and for each chunk.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The running binary. The path stays valid after an upgrade has replaced the file.
+const OWN_BINARY: &str = "/proc/self/exe";
 
 /// The packages on a worker's disk. Cheap to clone.
 #[derive(Clone)]
@@ -115,10 +117,7 @@ impl Packages {
         let mut last = FetchError::Masters { id, master: "none".to_owned(), what: "no master is known".to_owned() };
         for master in masters {
             match self.fetch_from(id, &master).await {
-                Ok(()) => {
-                    tracing::info!("downloaded package {} from {master}", id.short());
-                    return Ok(());
-                }
+                Ok(()) => return Ok(()),
                 Err(error @ (FetchError::DiskFull(_) | FetchError::Disk { .. })) => return Err(error),
                 Err(error) => last = error,
             }
@@ -155,6 +154,14 @@ impl Packages {
             let chunk = tokio::time::timeout(DOWNLOAD_TIMEOUT, chunks.message()).await;
             let chunk = chunk.map_err(|_| refused("the download stalled".to_owned()))?;
             let Some(chunk) = chunk.map_err(|status| refused(status.message().to_owned()))? else { break };
+
+            // The package of a pipeline is the leader's binary, which a worker usually runs too.
+            if chunk.size > 0 && self.copy_own_binary(id, chunk.size).await {
+                tracing::info!("copied package {} from the worker's own binary", id.short());
+                let _ = std::fs::remove_file(&part);
+                return Ok(());
+            }
+
             let written = tokio::task::spawn_blocking(move || {
                 hash.update(&chunk.data);
                 file.write_all(&chunk.data).map(|()| (file, hash))
@@ -174,7 +181,49 @@ impl Packages {
             return Err(refused("the downloaded data does not match the package's checksum".to_owned()));
         }
         let published = tokio::task::spawn_blocking(move || this.publish(id, &file, &part)).await;
-        published.map_err(io::Error::other).flatten().map_err(disk)
+        published.map_err(io::Error::other).flatten().map_err(disk)?;
+
+        tracing::info!("downloaded package {} from {master}", id.short());
+        Ok(())
+    }
+
+    /// Caches the running binary if it is the package `id`, which has `size` bytes. Returns `true` if it did.
+    async fn copy_own_binary(&self, id: BlobId, size: u64) -> bool {
+        if !std::fs::metadata(OWN_BINARY).is_ok_and(|own| own.len() == size) {
+            return false;
+        }
+
+        let this = self.clone();
+        let copied = tokio::task::spawn_blocking(move || this.copy(Path::new(OWN_BINARY), id)).await;
+        match copied.map_err(io::Error::other).flatten() {
+            Ok(()) => true,
+            Err(error) => {
+                tracing::debug!(%error, "cannot copy package {} from the worker's binary", id.short());
+                false
+            }
+        }
+    }
+
+    /// Caches a local file as the package `id`. Leaves nothing behind if it has another hash.
+    fn copy(&self, from: &Path, id: BlobId) -> io::Result<()> {
+        let copy = self.folder.join(format!("{id}.copy"));
+        let store = || {
+            let mut file = File::create(&copy)?;
+            io::copy(&mut File::open(from)?, &mut file)?;
+
+            let mut hash = Sha256::default();
+            read_into(&copy, &mut hash)?;
+            if BlobId::from_bytes(hash.finish()) != id {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is another program"));
+            }
+            self.publish(id, &file, &copy)
+        };
+
+        let stored = store();
+        if stored.is_err() {
+            let _ = std::fs::remove_file(&copy);
+        }
+        stored
     }
 
     fn publish(&self, id: BlobId, file: &File, part: &Path) -> io::Result<()> {
@@ -195,7 +244,7 @@ impl Packages {
             let entry = entry?;
             let (name, length) = (entry.file_name(), entry.metadata()?.len());
             (count, bytes) = (count + 1, bytes + length);
-            let id = name.to_str().and_then(|name| name.strip_suffix(".part").unwrap_or(name).parse::<BlobId>().ok());
+            let id = name.to_str().and_then(|name| name.split('.').next()?.parse::<BlobId>().ok());
             let Some(id) = id.filter(|id| !used.contains(id)) else { continue };
             if now.duration_since(*unused.entry(id).or_insert(now)) >= RETENTION {
                 std::fs::remove_file(entry.path())?;
@@ -258,6 +307,21 @@ mod tests {
             std::fs::write(&path, damage).unwrap();
             assert!(packages.program(id).await.is_err() && !path.exists(), "{damage:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_local_file_with_the_right_hash_is_copied() {
+        let dir = tempfile::tempdir().unwrap();
+        let packages = packages(dir.path());
+        let binary = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(binary.path(), b"program").unwrap();
+
+        assert!(packages.copy(binary.path(), id_of(b"progran")).is_err());
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+
+        packages.copy(binary.path(), id_of(b"program")).unwrap();
+        let cached = packages.program(id_of(b"program")).await.unwrap();
+        assert_eq!(std::fs::read(cached).unwrap(), b"program");
     }
 
     #[tokio::test]

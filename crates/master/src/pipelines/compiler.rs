@@ -61,6 +61,17 @@ impl Compiler {
         self.own_package.get_or_try_init(hashing).await.copied()
     }
 
+    /// Opens the running binary if it is this package.
+    pub(crate) async fn open_if_own(&self, id: BlobId, size: u64) -> Option<tokio::fs::File> {
+        let file = std::fs::File::open(own_binary().ok()?).ok()?;
+
+        // Most packages differ in size, and are not worth the time that the hash takes.
+        if file.metadata().ok()?.len() != size {
+            return None;
+        }
+        (self.own_package().await.ok()?.0 == id).then(|| file.into())
+    }
+
     /// Waits for a turn to compile, and creates an empty folder.
     pub(crate) async fn workspace(&self) -> Answer<Workspace<'_>> {
         let permit = self.permits.acquire().await.expect("the semaphore is never closed");

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use squall_daemon::Sha256;
 use squall_types::cluster::BlobId;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::disk::BlobDisk;
 use super::error::BlobError;
@@ -16,6 +18,9 @@ const PART: &str = ".part";
 
 /// The number of bytes that are read from the disk at once.
 pub(super) const CHUNK: usize = 256 << 10;
+
+/// The number of bytes of a local file that are copied at once.
+const COPY_CHUNK: usize = 1 << 20;
 
 /// A handle to one master's packages. It is cheap to clone.
 #[derive(Clone)]
@@ -123,6 +128,26 @@ impl BlobStore {
         // From here on, dropping the upload releases the package on every path.
         let upload = Upload::new(self.clone(), id, size);
         upload.resumed(offset).await
+    }
+
+    /// Stores a package whose `contents` are on this machine.
+    ///
+    /// # Errors
+    /// Fails as an [upload](Self::upload) does, or if the contents cannot be read.
+    pub(crate) async fn store(
+        &self,
+        id: BlobId,
+        size: u64,
+        mut contents: impl AsyncRead + Unpin,
+    ) -> Result<(), BlobError> {
+        let mut upload = self.upload(id, size, 0).await?;
+        let mut chunk = BytesMut::with_capacity(COPY_CHUNK);
+
+        while contents.read_buf(&mut chunk).await.map_err(BlobError::Disk)? > 0 {
+            upload.write(chunk.split().freeze()).await?;
+            chunk.reserve(COPY_CHUNK);
+        }
+        upload.finish().await.map(drop)
     }
 
     /// Opens a package for reading from `offset`.

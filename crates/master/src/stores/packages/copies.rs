@@ -136,6 +136,12 @@ pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Ans
     if core.blobs.size(id) == Some(size) {
         return Ok(());
     }
+
+    // The package of a pipeline is the leader's binary, which the other masters usually run too.
+    if let Some(binary) = core.compiler.open_if_own(id, size).await {
+        return Ok(core.blobs.store(id, size, binary).await?);
+    }
+
     let offset = core.blobs.received(id);
     let request = v1::GetBlobRequest { id: id.to_string(), offset };
     let broken = |status: tonic::Status| transfer_fault(id, from, &status);

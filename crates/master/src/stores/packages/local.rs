@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use squall_control::Refusal;
 use squall_types::cluster::BlobId;
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::io::AsyncRead;
 
 use super::copies;
 use crate::api::fault::Answer;
 use crate::core::Core;
-use crate::stores::blobs::{BlobError, Download};
-
-const CHUNK: usize = 1 << 20;
+use crate::stores::blobs::Download;
 
 /// Makes sure that a majority has a package. Reads `contents` only if no master has it.
-pub(crate) async fn store(core: &Arc<Core>, id: BlobId, size: u64, mut contents: impl AsyncRead + Unpin) -> Answer<()> {
+pub(crate) async fn store(core: &Arc<Core>, id: BlobId, size: u64, contents: impl AsyncRead + Unpin) -> Answer<()> {
     // An unused package could be deleted before the caller refers to it.
     let is_unused = core.read().blobs().get(&id).is_some_and(|blob| blob.unused_since.is_some());
     let stored = if is_unused { copies::renew(core, id).await? } else { copies::ensure_replicated(core, id).await? };
@@ -24,13 +21,7 @@ pub(crate) async fn store(core: &Arc<Core>, id: BlobId, size: u64, mut contents:
     }
 
     if core.blobs.size(id) != Some(size) {
-        let mut upload = core.blobs.upload(id, size, 0).await?;
-        let mut chunk = BytesMut::with_capacity(CHUNK);
-        while contents.read_buf(&mut chunk).await.map_err(BlobError::Disk)? > 0 {
-            upload.write(chunk.split().freeze()).await?;
-            chunk.reserve(CHUNK);
-        }
-        upload.finish().await?;
+        core.blobs.store(id, size, contents).await?;
     }
     copies::replicate(core, core.own(), id, size).await
 }
