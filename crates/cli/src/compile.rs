@@ -6,7 +6,7 @@ use std::path::Path;
 use prost::Message as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use squall_master::compile::{Compiled, MEMORY_LIMIT, Problem, Request, Response, TIME_LIMIT};
-use squall_pipeline::{Attachment, Deployment, InvalidFile, Submitted, Worker};
+use squall_pipeline::{Attachment, Deployment, InvalidFile, OtherResults, Submitted, Worker};
 use squall_proto::v1;
 
 /// Answers the request on stdin.
@@ -52,6 +52,7 @@ fn compile(request: &Request) -> Result<Compiled, InvalidFile> {
         keeps_at_least_once: request.keeps_at_least_once,
         own_keys: &request.own_keys,
         reset: &request.reset,
+        results: &OtherResults { catalog: request.results.clone(), is_of_cluster: true },
     };
     let workers: Vec<_> = request.workers.iter().map(|it| worker(&it.address, it.cpu_percent, &it.tags)).collect();
     let output = if request.predates_default {

@@ -62,6 +62,8 @@ impl From<PipelineRequest> for v1::PipelineRequest {
             group: it.group,
             upgrade: it.upgrade,
             planned_slots: 0,
+            planned_results: Vec::new(),
+            changed_next: Vec::new(),
             reset: it.reset,
             rebuild: it.rebuild.then_some(v1::Rebuild { since_ms: it.since_ms }),
             delete_stale: it.delete_stale,

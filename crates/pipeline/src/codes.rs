@@ -18,3 +18,5 @@ pub const UNUSABLE_SAMPLE: Code = Code::new(9006);
 pub const INPUT_NOT_QUERYABLE: Code = Code::new(9007);
 /// An ad hoc query ended without a complete result.
 pub const QUERY_INCOMPLETE: Code = Code::new(9008);
+/// A result of another pipeline does not exist, or does not fit its reader.
+pub const UNREADABLE_RESULT: Code = Code::new(9024);

@@ -67,12 +67,19 @@ pub struct Pipeline {
 }
 
 /// The arguments from which a pipeline was parsed.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Original {
     pub file: String,
     pub contents: Vec<u8>,
     pub params: Vec<(String, String)>,
     pub sinks: DeployedSinks,
+    pub resolver: crate::other_results::Resolver,
+}
+
+impl Original {
+    pub fn new(file: &str, contents: &[u8], params: &[(String, String)]) -> Self {
+        Self { file: file.to_owned(), contents: contents.to_vec(), params: params.to_vec(), ..Self::default() }
+    }
 }
 
 /// The ways in which an earlier version of a script has written to Kafka, although a new one would not.

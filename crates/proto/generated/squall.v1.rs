@@ -2876,6 +2876,795 @@ pub mod topologies_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The checkpoint that an answer comes from.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Freshness {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    /// `EPOCH-LINEAGE-CHECKPOINT`. If the first two parts of two positions are equal, the last one orders them.
+    #[prost(string, tag = "2")]
+    pub position: ::prost::alloc::string::String,
+    /// The time at which the checkpoint began, in Unix milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub checkpoint_at_ms: u64,
+    /// The pipeline's health. At least amber if the results are stale, and otherwise unspecified while no leader reports it.
+    #[prost(enumeration = "Health", tag = "4")]
+    pub health: i32,
+    /// True if the pipeline has had no input since the checkpoint, which is then current whatever its age.
+    #[prost(bool, tag = "5")]
+    pub idle: bool,
+    /// The time since the results were last known to be current.
+    #[prost(uint64, tag = "6")]
+    pub age_ms: u64,
+    /// The reason why the results are stale. Empty if they are current.
+    #[prost(string, tag = "7")]
+    pub stale_cause: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResultColumn {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// As in a pipeline file, such as `int` or `decimal(14, 2)`.
+    #[prost(string, tag = "2")]
+    pub r#type: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResultInfo {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The reason why the result cannot be read yet. If it is set, the fields below are not.
+    #[prost(string, tag = "3")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "4")]
+    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
+    /// The columns by which rows are looked up.
+    #[prost(string, repeated, tag = "5")]
+    pub key: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The column that sorts the rows of one key, highest first. Empty if there is none.
+    #[prost(string, tag = "6")]
+    pub order: ::prost::alloc::string::String,
+    /// The columns that identify a row.
+    #[prost(string, repeated, tag = "7")]
+    pub identity: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The stored size.
+    #[prost(uint64, tag = "8")]
+    pub bytes: u64,
+    #[prost(message, optional, tag = "9")]
+    pub freshness: ::core::option::Option<Freshness>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListResultsRequest {
+    /// Empty for all pipelines.
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListResultsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ResultInfo>,
+    /// The keyed sources, if the caller has the operate role. `Read` and `Query` return their stored rows.
+    #[prost(message, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<ResultInfo>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadResultRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub result: ::prost::alloc::string::String,
+    /// The value of each column of the key, as text. Empty for all rows.
+    #[prost(map = "string, string", tag = "3")]
+    pub key: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The most rows, up to 10,000. 0 selects 1,000. A page also ends at about 1 MiB.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    /// The `next_page` of the previous response.
+    #[prost(string, tag = "5")]
+    pub page: ::prost::alloc::string::String,
+    /// A position. The call waits up to 10 s until the answer is at least as new.
+    #[prost(string, tag = "6")]
+    pub after: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadResultResponse {
+    #[prost(message, optional, tag = "1")]
+    pub freshness: ::core::option::Option<Freshness>,
+    #[prost(message, repeated, tag = "2")]
+    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
+    /// Each row is a JSON object.
+    #[prost(string, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Empty on the last page. Each page is read from the checkpoint that is the latest at its time.
+    #[prost(string, tag = "4")]
+    pub next_page: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryResultsRequest {
+    /// One SELECT, which names a result as `PIPELINE.RESULT`.
+    #[prost(string, tag = "1")]
+    pub sql: ::prost::alloc::string::String,
+    /// The values of `$1`, `$2` and so on.
+    #[prost(message, repeated, tag = "2")]
+    pub parameters: ::prost::alloc::vec::Vec<QueryParameter>,
+    /// A position of a pipeline that the query reads. The call waits up to 10 s until the answer is at least as new.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryParameter {
+    /// Takes its type from its context, like a quoted literal. Unset for NULL.
+    #[prost(string, optional, tag = "1")]
+    pub text: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryResultsResponse {
+    /// Set in the first message.
+    #[prost(message, repeated, tag = "1")]
+    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
+    /// Set in the first message, for each pipeline that the query has read.
+    #[prost(message, repeated, tag = "2")]
+    pub freshness: ::prost::alloc::vec::Vec<Freshness>,
+    /// Each row is a JSON array.
+    #[prost(string, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FollowResultsRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    /// From 1 to 64 results.
+    #[prost(message, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<FollowedResult>,
+    /// After a stream has ended inside a step of which the caller has applied a part: the position of its `begin`.
+    #[prost(string, tag = "3")]
+    pub not_before: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FollowedResult {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The position of the last commit that the caller has applied. Empty if it has no rows.
+    #[prost(string, tag = "2")]
+    pub position: ::prost::alloc::string::String,
+}
+/// A step is a `begin`, any resets and changes, and a `commit`. A `commit` alone comes at least every 5 s.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResultEvent {
+    #[prost(oneof = "result_event::Kind", tags = "1, 2, 3, 4, 5")]
+    pub kind: ::core::option::Option<result_event::Kind>,
+}
+/// Nested message and enum types in `ResultEvent`.
+pub mod result_event {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        /// Comes first for each result, and again before each later reset.
+        #[prost(message, tag = "1")]
+        Described(super::ResultInfo),
+        /// The position to which the step leads.
+        #[prost(string, tag = "2")]
+        Begin(::prost::alloc::string::String),
+        #[prost(message, tag = "3")]
+        Reset(super::ResultReset),
+        #[prost(message, tag = "4")]
+        Changes(super::ResultChanges),
+        /// The caller's rows now equal the results at this checkpoint.
+        #[prost(message, tag = "5")]
+        Commit(super::Freshness),
+    }
+}
+/// The caller must discard its rows of a result. The step has all current ones.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResultReset {
+    #[prost(string, tag = "1")]
+    pub result: ::prost::alloc::string::String,
+    #[prost(enumeration = "result_reset::Cause", tag = "2")]
+    pub cause: i32,
+    /// Identifies the latest time that the result was replaced.
+    #[prost(string, tag = "3")]
+    pub origin: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ResultReset`.
+pub mod result_reset {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Unspecified = 0,
+        /// The caller gave no position.
+        Start = 1,
+        /// A rebuild has computed the complete result again.
+        Rebuilt = 2,
+        /// The result no longer knows which rows were removed after the caller's position.
+        Expired = 3,
+        /// The result has started empty, or the cluster was restored. It may lack rows that the caller has.
+        Replaced = 4,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::Start => "CAUSE_START",
+                Self::Rebuilt => "CAUSE_REBUILT",
+                Self::Expired => "CAUSE_EXPIRED",
+                Self::Replaced => "CAUSE_REPLACED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "CAUSE_START" => Some(Self::Start),
+                "CAUSE_REBUILT" => Some(Self::Rebuilt),
+                "CAUSE_EXPIRED" => Some(Self::Expired),
+                "CAUSE_REPLACED" => Some(Self::Replaced),
+                _ => None,
+            }
+        }
+    }
+}
+/// A step has each row at most once.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResultChanges {
+    #[prost(string, tag = "1")]
+    pub result: ::prost::alloc::string::String,
+    /// JSON objects. Each replaces the row with its identity.
+    #[prost(string, repeated, tag = "2")]
+    pub upserts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// JSON objects with the columns of the identity. The caller may not have such a row.
+    #[prost(string, repeated, tag = "3")]
+    pub deletions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod results_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct ResultsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ResultsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ResultsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner).max_decoding_message_size(crate::MAX_RESPONSE_BYTES);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin).max_decoding_message_size(crate::MAX_RESPONSE_BYTES);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ResultsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ResultsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Describes the results that the caller may read.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListResultsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a page of one key's rows, or of all rows.
+        pub async fn read(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadResultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadResultResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Read");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Read"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Runs a SQL query on one checkpoint of each pipeline that it names. It sends rows only if the query has succeeded.
+        pub async fn query(
+            &mut self,
+            request: impl tonic::IntoRequest<super::QueryResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::QueryResultsResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Query");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Query"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Streams the changes of one pipeline's results, in steps from one checkpoint to a later one.
+        pub async fn follow(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FollowResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ResultEvent>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Follow");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Follow"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod results_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ResultsServer.
+    #[async_trait]
+    pub trait Results: std::marker::Send + std::marker::Sync + 'static {
+        /// Describes the results that the caller may read.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListResultsResponse>,
+            tonic::Status,
+        >;
+        /// Returns a page of one key's rows, or of all rows.
+        async fn read(
+            &self,
+            request: tonic::Request<super::ReadResultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadResultResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the Query method.
+        type QueryStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::QueryResultsResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Runs a SQL query on one checkpoint of each pipeline that it names. It sends rows only if the query has succeeded.
+        async fn query(
+            &self,
+            request: tonic::Request<super::QueryResultsRequest>,
+        ) -> std::result::Result<tonic::Response<Self::QueryStream>, tonic::Status>;
+        /// Server streaming response type for the Follow method.
+        type FollowStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ResultEvent, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams the changes of one pipeline's results, in steps from one checkpoint to a later one.
+        async fn follow(
+            &self,
+            request: tonic::Request<super::FollowResultsRequest>,
+        ) -> std::result::Result<tonic::Response<Self::FollowStream>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct ResultsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ResultsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ResultsServer<T>
+    where
+        T: Results,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/squall.v1.Results/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Results>(pub Arc<T>);
+                    impl<
+                        T: Results,
+                    > tonic::server::UnaryService<super::ListResultsRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListResultsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Results>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Results/Read" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadSvc<T: Results>(pub Arc<T>);
+                    impl<
+                        T: Results,
+                    > tonic::server::UnaryService<super::ReadResultRequest>
+                    for ReadSvc<T> {
+                        type Response = super::ReadResultResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadResultRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Results>::read(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Results/Query" => {
+                    #[allow(non_camel_case_types)]
+                    struct QuerySvc<T: Results>(pub Arc<T>);
+                    impl<
+                        T: Results,
+                    > tonic::server::ServerStreamingService<super::QueryResultsRequest>
+                    for QuerySvc<T> {
+                        type Response = super::QueryResultsResponse;
+                        type ResponseStream = T::QueryStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::QueryResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Results>::query(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = QuerySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Results/Follow" => {
+                    #[allow(non_camel_case_types)]
+                    struct FollowSvc<T: Results>(pub Arc<T>);
+                    impl<
+                        T: Results,
+                    > tonic::server::ServerStreamingService<super::FollowResultsRequest>
+                    for FollowSvc<T> {
+                        type Response = super::ResultEvent;
+                        type ResponseStream = T::FollowStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FollowResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Results>::follow(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FollowSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ResultsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "squall.v1.Results";
+    impl<T> tonic::server::NamedService for ResultsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PipelineRequest {
     /// A pipeline, in TOML or SQL. At most 256 KiB.
@@ -2919,6 +3708,12 @@ pub struct PipelineRequest {
     /// For `Plan`: the slots of other new pipelines that the caller will apply first.
     #[prost(uint32, tag = "10")]
     pub planned_slots: u32,
+    /// For `Plan`: the results of the pipelines that the caller will apply first. They replace those in the cluster.
+    #[prost(message, repeated, tag = "17")]
+    pub planned_results: ::prost::alloc::vec::Vec<PipelineResults>,
+    /// The pipelines that the caller will change or kill next. The edit may break their reads of its results.
+    #[prost(string, repeated, tag = "18")]
+    pub changed_next: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Components of an existing pipeline that start empty, along with everything downstream of them.
     #[prost(string, repeated, tag = "11")]
     pub reset: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -2992,6 +3787,9 @@ pub struct PipelineChange {
     /// Set by `Apply`, unless nothing changes.
     #[prost(message, optional, tag = "11")]
     pub applied: ::core::option::Option<Applied>,
+    /// The pipeline's results after the change.
+    #[prost(message, repeated, tag = "15")]
+    pub results: ::prost::alloc::vec::Vec<DeclaredResult>,
 }
 /// Nested message and enum types in `PipelineChange`.
 pub mod pipeline_change {
@@ -3084,6 +3882,37 @@ pub mod pipeline_change {
             }
         }
     }
+}
+/// A result as other pipelines see it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclaredResult {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
+    /// The columns that identify a row.
+    #[prost(string, repeated, tag = "3")]
+    pub identity: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The columns whose timestamps have no zone.
+    #[prost(string, repeated, tag = "4")]
+    pub local_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PipelineResults {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<DeclaredResult>,
+    /// Set by `Contracts`: the pipelines that read any of the results.
+    #[prost(string, repeated, tag = "3")]
+    pub readers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ContractsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ContractsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub pipelines: ::prost::alloc::vec::Vec<PipelineResults>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetPipelineRequest {
@@ -3329,6 +4158,31 @@ pub mod pipelines_client {
             req.extensions_mut().insert(GrpcMethod::new("squall.v1.Pipelines", "Get"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the results that each pipeline declares, and the pipelines that read them.
+        pub async fn contracts(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ContractsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ContractsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Pipelines/Contracts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Pipelines", "Contracts"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Registers a `squall` binary of the leader's release, for workers of another platform.
         pub async fn register_runtime(
             &mut self,
@@ -3415,6 +4269,14 @@ pub mod pipelines_server {
             &self,
             request: tonic::Request<super::GetPipelineRequest>,
         ) -> std::result::Result<tonic::Response<super::Pipeline>, tonic::Status>;
+        /// Lists the results that each pipeline declares, and the pipelines that read them.
+        async fn contracts(
+            &self,
+            request: tonic::Request<super::ContractsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ContractsResponse>,
+            tonic::Status,
+        >;
         /// Registers a `squall` binary of the leader's release, for workers of another platform.
         async fn register_runtime(
             &self,
@@ -3671,6 +4533,51 @@ pub mod pipelines_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Pipelines/Contracts" => {
+                    #[allow(non_camel_case_types)]
+                    struct ContractsSvc<T: Pipelines>(pub Arc<T>);
+                    impl<
+                        T: Pipelines,
+                    > tonic::server::UnaryService<super::ContractsRequest>
+                    for ContractsSvc<T> {
+                        type Response = super::ContractsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ContractsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pipelines>::contracts(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ContractsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -9946,795 +10853,6 @@ pub mod rejected_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "squall.v1.Rejected";
     impl<T> tonic::server::NamedService for RejectedServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// The checkpoint that an answer comes from.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Freshness {
-    #[prost(string, tag = "1")]
-    pub pipeline: ::prost::alloc::string::String,
-    /// `EPOCH-LINEAGE-CHECKPOINT`. If the first two parts of two positions are equal, the last one orders them.
-    #[prost(string, tag = "2")]
-    pub position: ::prost::alloc::string::String,
-    /// The time at which the checkpoint began, in Unix milliseconds.
-    #[prost(uint64, tag = "3")]
-    pub checkpoint_at_ms: u64,
-    /// The pipeline's health. At least amber if the results are stale, and otherwise unspecified while no leader reports it.
-    #[prost(enumeration = "Health", tag = "4")]
-    pub health: i32,
-    /// True if the pipeline has had no input since the checkpoint, which is then current whatever its age.
-    #[prost(bool, tag = "5")]
-    pub idle: bool,
-    /// The time since the results were last known to be current.
-    #[prost(uint64, tag = "6")]
-    pub age_ms: u64,
-    /// The reason why the results are stale. Empty if they are current.
-    #[prost(string, tag = "7")]
-    pub stale_cause: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ResultColumn {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// As in a pipeline file, such as `int` or `decimal(14, 2)`.
-    #[prost(string, tag = "2")]
-    pub r#type: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ResultInfo {
-    #[prost(string, tag = "1")]
-    pub pipeline: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-    /// The reason why the result cannot be read yet. If it is set, the fields below are not.
-    #[prost(string, tag = "3")]
-    pub problem: ::prost::alloc::string::String,
-    #[prost(message, repeated, tag = "4")]
-    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
-    /// The columns by which rows are looked up.
-    #[prost(string, repeated, tag = "5")]
-    pub key: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The column that sorts the rows of one key, highest first. Empty if there is none.
-    #[prost(string, tag = "6")]
-    pub order: ::prost::alloc::string::String,
-    /// The columns that identify a row.
-    #[prost(string, repeated, tag = "7")]
-    pub identity: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The stored size.
-    #[prost(uint64, tag = "8")]
-    pub bytes: u64,
-    #[prost(message, optional, tag = "9")]
-    pub freshness: ::core::option::Option<Freshness>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListResultsRequest {
-    /// Empty for all pipelines.
-    #[prost(string, tag = "1")]
-    pub pipeline: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListResultsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub results: ::prost::alloc::vec::Vec<ResultInfo>,
-    /// The keyed sources, if the caller has the operate role. `Read` and `Query` return their stored rows.
-    #[prost(message, repeated, tag = "2")]
-    pub sources: ::prost::alloc::vec::Vec<ResultInfo>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReadResultRequest {
-    #[prost(string, tag = "1")]
-    pub pipeline: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub result: ::prost::alloc::string::String,
-    /// The value of each column of the key, as text. Empty for all rows.
-    #[prost(map = "string, string", tag = "3")]
-    pub key: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// The most rows, up to 10,000. 0 selects 1,000. A page also ends at about 1 MiB.
-    #[prost(uint32, tag = "4")]
-    pub limit: u32,
-    /// The `next_page` of the previous response.
-    #[prost(string, tag = "5")]
-    pub page: ::prost::alloc::string::String,
-    /// A position. The call waits up to 10 s until the answer is at least as new.
-    #[prost(string, tag = "6")]
-    pub after: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReadResultResponse {
-    #[prost(message, optional, tag = "1")]
-    pub freshness: ::core::option::Option<Freshness>,
-    #[prost(message, repeated, tag = "2")]
-    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
-    /// Each row is a JSON object.
-    #[prost(string, repeated, tag = "3")]
-    pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Empty on the last page. Each page is read from the checkpoint that is the latest at its time.
-    #[prost(string, tag = "4")]
-    pub next_page: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct QueryResultsRequest {
-    /// One SELECT, which names a result as `PIPELINE.RESULT`.
-    #[prost(string, tag = "1")]
-    pub sql: ::prost::alloc::string::String,
-    /// The values of `$1`, `$2` and so on.
-    #[prost(message, repeated, tag = "2")]
-    pub parameters: ::prost::alloc::vec::Vec<QueryParameter>,
-    /// A position of a pipeline that the query reads. The call waits up to 10 s until the answer is at least as new.
-    #[prost(string, tag = "3")]
-    pub after: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct QueryParameter {
-    /// Takes its type from its context, like a quoted literal. Unset for NULL.
-    #[prost(string, optional, tag = "1")]
-    pub text: ::core::option::Option<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct QueryResultsResponse {
-    /// Set in the first message.
-    #[prost(message, repeated, tag = "1")]
-    pub columns: ::prost::alloc::vec::Vec<ResultColumn>,
-    /// Set in the first message, for each pipeline that the query has read.
-    #[prost(message, repeated, tag = "2")]
-    pub freshness: ::prost::alloc::vec::Vec<Freshness>,
-    /// Each row is a JSON array.
-    #[prost(string, repeated, tag = "3")]
-    pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FollowResultsRequest {
-    #[prost(string, tag = "1")]
-    pub pipeline: ::prost::alloc::string::String,
-    /// From 1 to 64 results.
-    #[prost(message, repeated, tag = "2")]
-    pub results: ::prost::alloc::vec::Vec<FollowedResult>,
-    /// After a stream has ended inside a step of which the caller has applied a part: the position of its `begin`.
-    #[prost(string, tag = "3")]
-    pub not_before: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FollowedResult {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// The position of the last commit that the caller has applied. Empty if it has no rows.
-    #[prost(string, tag = "2")]
-    pub position: ::prost::alloc::string::String,
-}
-/// A step is a `begin`, any resets and changes, and a `commit`. A `commit` alone comes at least every 5 s.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ResultEvent {
-    #[prost(oneof = "result_event::Kind", tags = "1, 2, 3, 4, 5")]
-    pub kind: ::core::option::Option<result_event::Kind>,
-}
-/// Nested message and enum types in `ResultEvent`.
-pub mod result_event {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Kind {
-        /// Comes first for each result, and again before each later reset.
-        #[prost(message, tag = "1")]
-        Described(super::ResultInfo),
-        /// The position to which the step leads.
-        #[prost(string, tag = "2")]
-        Begin(::prost::alloc::string::String),
-        #[prost(message, tag = "3")]
-        Reset(super::ResultReset),
-        #[prost(message, tag = "4")]
-        Changes(super::ResultChanges),
-        /// The caller's rows now equal the results at this checkpoint.
-        #[prost(message, tag = "5")]
-        Commit(super::Freshness),
-    }
-}
-/// The caller must discard its rows of a result. The step has all current ones.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ResultReset {
-    #[prost(string, tag = "1")]
-    pub result: ::prost::alloc::string::String,
-    #[prost(enumeration = "result_reset::Cause", tag = "2")]
-    pub cause: i32,
-    /// Identifies the latest time that the result was replaced.
-    #[prost(string, tag = "3")]
-    pub origin: ::prost::alloc::string::String,
-}
-/// Nested message and enum types in `ResultReset`.
-pub mod result_reset {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Cause {
-        Unspecified = 0,
-        /// The caller gave no position.
-        Start = 1,
-        /// A rebuild has computed the complete result again.
-        Rebuilt = 2,
-        /// The result no longer knows which rows were removed after the caller's position.
-        Expired = 3,
-        /// The result has started empty, or the cluster was restored. It may lack rows that the caller has.
-        Replaced = 4,
-    }
-    impl Cause {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "CAUSE_UNSPECIFIED",
-                Self::Start => "CAUSE_START",
-                Self::Rebuilt => "CAUSE_REBUILT",
-                Self::Expired => "CAUSE_EXPIRED",
-                Self::Replaced => "CAUSE_REPLACED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
-                "CAUSE_START" => Some(Self::Start),
-                "CAUSE_REBUILT" => Some(Self::Rebuilt),
-                "CAUSE_EXPIRED" => Some(Self::Expired),
-                "CAUSE_REPLACED" => Some(Self::Replaced),
-                _ => None,
-            }
-        }
-    }
-}
-/// A step has each row at most once.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ResultChanges {
-    #[prost(string, tag = "1")]
-    pub result: ::prost::alloc::string::String,
-    /// JSON objects. Each replaces the row with its identity.
-    #[prost(string, repeated, tag = "2")]
-    pub upserts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// JSON objects with the columns of the identity. The caller may not have such a row.
-    #[prost(string, repeated, tag = "3")]
-    pub deletions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// Generated client implementations.
-pub mod results_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ResultsClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ResultsClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ResultsClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner).max_decoding_message_size(crate::MAX_RESPONSE_BYTES);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin).max_decoding_message_size(crate::MAX_RESPONSE_BYTES);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ResultsClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ResultsClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Describes the results that the caller may read.
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListResultsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListResultsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/List");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a page of one key's rows, or of all rows.
-        pub async fn read(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadResultRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadResultResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Read");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Read"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Runs a SQL query on one checkpoint of each pipeline that it names. It sends rows only if the query has succeeded.
-        pub async fn query(
-            &mut self,
-            request: impl tonic::IntoRequest<super::QueryResultsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::QueryResultsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Query");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Query"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Streams the changes of one pipeline's results, in steps from one checkpoint to a later one.
-        pub async fn follow(
-            &mut self,
-            request: impl tonic::IntoRequest<super::FollowResultsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ResultEvent>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/squall.v1.Results/Follow");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Results", "Follow"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod results_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ResultsServer.
-    #[async_trait]
-    pub trait Results: std::marker::Send + std::marker::Sync + 'static {
-        /// Describes the results that the caller may read.
-        async fn list(
-            &self,
-            request: tonic::Request<super::ListResultsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListResultsResponse>,
-            tonic::Status,
-        >;
-        /// Returns a page of one key's rows, or of all rows.
-        async fn read(
-            &self,
-            request: tonic::Request<super::ReadResultRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadResultResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Query method.
-        type QueryStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::QueryResultsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Runs a SQL query on one checkpoint of each pipeline that it names. It sends rows only if the query has succeeded.
-        async fn query(
-            &self,
-            request: tonic::Request<super::QueryResultsRequest>,
-        ) -> std::result::Result<tonic::Response<Self::QueryStream>, tonic::Status>;
-        /// Server streaming response type for the Follow method.
-        type FollowStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ResultEvent, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Streams the changes of one pipeline's results, in steps from one checkpoint to a later one.
-        async fn follow(
-            &self,
-            request: tonic::Request<super::FollowResultsRequest>,
-        ) -> std::result::Result<tonic::Response<Self::FollowStream>, tonic::Status>;
-    }
-    #[derive(Debug)]
-    pub struct ResultsServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ResultsServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ResultsServer<T>
-    where
-        T: Results,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/squall.v1.Results/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: Results>(pub Arc<T>);
-                    impl<
-                        T: Results,
-                    > tonic::server::UnaryService<super::ListResultsRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListResultsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListResultsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Results>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/squall.v1.Results/Read" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadSvc<T: Results>(pub Arc<T>);
-                    impl<
-                        T: Results,
-                    > tonic::server::UnaryService<super::ReadResultRequest>
-                    for ReadSvc<T> {
-                        type Response = super::ReadResultResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadResultRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Results>::read(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/squall.v1.Results/Query" => {
-                    #[allow(non_camel_case_types)]
-                    struct QuerySvc<T: Results>(pub Arc<T>);
-                    impl<
-                        T: Results,
-                    > tonic::server::ServerStreamingService<super::QueryResultsRequest>
-                    for QuerySvc<T> {
-                        type Response = super::QueryResultsResponse;
-                        type ResponseStream = T::QueryStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::QueryResultsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Results>::query(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = QuerySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/squall.v1.Results/Follow" => {
-                    #[allow(non_camel_case_types)]
-                    struct FollowSvc<T: Results>(pub Arc<T>);
-                    impl<
-                        T: Results,
-                    > tonic::server::ServerStreamingService<super::FollowResultsRequest>
-                    for FollowSvc<T> {
-                        type Response = super::ResultEvent;
-                        type ResponseStream = T::FollowStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::FollowResultsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Results>::follow(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = FollowSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for ResultsServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "squall.v1.Results";
-    impl<T> tonic::server::NamedService for ResultsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

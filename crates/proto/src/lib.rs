@@ -4,6 +4,7 @@
 //! Invariant: generated types stay at the network boundary. A receiver first converts them to domain types, which
 //! validates them.
 
+pub mod contract;
 mod failure;
 pub mod files;
 pub mod live;

@@ -18,6 +18,7 @@ pub mod cgroup;
 pub mod cluster;
 pub mod codes;
 mod column;
+pub mod contract;
 pub mod duration;
 mod error;
 mod histogram;

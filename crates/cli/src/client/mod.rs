@@ -5,6 +5,7 @@
 
 mod call;
 mod connect;
+pub mod contracts;
 mod deadline;
 pub mod follow;
 mod ids;

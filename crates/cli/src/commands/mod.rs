@@ -91,7 +91,7 @@ pub enum Command {
     /// Check a pipeline, and show its graph, column types and guarantees
     Check(pipeline::CheckArgs),
     /// Run a pipeline's tests in simulated time
-    Test(pipeline::FileArgs),
+    Test(pipeline::PathsArgs),
     /// Run a pipeline's alerts and patterns over recorded data
     Backtest(pipeline::BacktestArgs),
     /// Print the JSON Schema of pipeline files

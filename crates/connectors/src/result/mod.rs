@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, Secret, SourceSettings, SpoutDeclarer, TopologyBuilder};
 use squall_formats::{Field, Fields, Pushdown};
+use squall_types::contract::READS;
 use squall_types::result::{MAX_FOLLOWED, Position, READS_RESULTS};
 
 use self::plan::{Plan, Table, endpoints};
@@ -37,7 +38,7 @@ pub struct ResultOptions {
     #[serde(default)]
     #[schemars(extend("x-role" = "shape"))]
     pub key: Vec<String>,
-    /// A token that can read the result. Required if the cluster has TLS or tokens.
+    /// A token that can read the result. Needed only with `url`, if that cluster has TLS or tokens.
     #[schemars(extend("x-role" = "connection"))]
     pub token: Option<Secret>,
     /// The masters of another cluster, such as `https://a:7400,b:7400`. Defaults to the pipeline's own cluster.
@@ -177,8 +178,13 @@ impl SourceConnector for ResultOptions {
         });
         let names = Vec::from_iter(self.fields.iter().map(|(name, _)| name.to_owned()));
 
+        let columns_read =
+            Vec::from_iter(plan.tables.iter().filter(|_| self.url.is_none()).map(|it| it.read(&plan.pipeline)));
+
         let spout = topology.source(id, settings, move || ResultSource::new(Arc::clone(&plan), &names));
-        Ok(spout.config(READS_RESULTS.key(), serde_json::json!(reads)))
+        Ok(spout
+            .config(READS_RESULTS.key(), serde_json::json!(reads))
+            .config(READS.key(), serde_json::json!(columns_read)))
     }
 
     fn add<'a>(

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use squall::{Column, DataType, Secret};
 use squall_proto::v1;
+use squall_types::contract::ResultRead;
 use squall_types::topology::Checked;
 use tonic::transport::Endpoint;
 use xxhash_rust::xxh3::xxh3_64;
@@ -33,6 +34,16 @@ impl Table {
         let columns = Vec::from_iter(self.columns.iter().map(|it| format!("{} {}", it.name, it.data_type)));
         let text = format!("{} from {}: {} by {:?}", self.stored_name, self.result, columns.join(", "), self.key);
         format!("{:016x}", xxh3_64(text.as_bytes()))
+    }
+
+    /// Describes the part of the result that the source depends on.
+    pub fn read(&self, pipeline: &str) -> ResultRead {
+        ResultRead {
+            pipeline: pipeline.to_owned(),
+            result: self.result.clone(),
+            columns: self.columns.clone(),
+            key: self.key.iter().map(|field| self.columns[*field].name.clone()).collect(),
+        }
     }
 
     /// Checks that the result has the declared columns and key. It may have more columns.

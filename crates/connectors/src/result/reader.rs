@@ -9,6 +9,8 @@ use std::time::Duration;
 use squall::{HealthReporter, SpoutWaker};
 use squall_proto::Failure;
 use squall_proto::v1::results_client::ResultsClient;
+use squall_types::cluster::SecretPolicy;
+use squall_types::contract::SLOT_TOKEN;
 use squall_types::result::{AUTHORITY_VARIABLE, MASTERS_VARIABLE};
 use squall_types::{Backoff, ProblemKind};
 use tokio::sync::mpsc;
@@ -88,8 +90,8 @@ impl Reader {
         let refused = |status| fault_of(&status, &format!("{host}:{port}"));
 
         let mut request = Request::new(self.steps.request());
-        if let Some(token) = &self.plan.token {
-            let header = format!("Bearer {}", token.resolve().map_err(Fault::invalid)?.trim()).parse();
+        if let Some(token) = token(&self.plan)? {
+            let header = format!("Bearer {}", token.trim()).parse();
             let header = header.map_err(|_| Fault::invalid("`token` has characters that no token has"))?;
             request.metadata_mut().insert("authorization", header);
         }
@@ -125,6 +127,15 @@ impl Reader {
         // The task drops this thread before the receiver.
         let _ = self.chunks.send(chunk).await;
         self.waker.wake();
+    }
+}
+
+/// Returns the plan's token, or else the slot's own. That one is never sent to another cluster.
+fn token(plan: &Plan) -> Result<Option<String>, Fault> {
+    match (&plan.token, &plan.url) {
+        (Some(token), _) => token.resolve().map(Some).map_err(Fault::invalid),
+        (None, Some(_)) => Ok(None),
+        (None, None) => Ok(std::env::var(SecretPolicy::stored_variable(SLOT_TOKEN)).ok()),
     }
 }
 

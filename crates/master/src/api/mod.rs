@@ -6,3 +6,4 @@ pub(crate) mod fault;
 pub(crate) mod middleware;
 pub(crate) mod request_context;
 pub(crate) mod services;
+mod slot_token;

@@ -50,6 +50,8 @@ pub struct Request {
     pub predates_default: bool,
     /// The components that start empty all the same.
     pub reset: Vec<String>,
+    /// The results that the text can name.
+    pub results: squall_types::contract::ResultCatalog,
     /// The description of a pipeline whose text is not stored. If set, it is compiled again instead of `text`, and the
     /// files are its attachments.
     pub description: Option<String>,

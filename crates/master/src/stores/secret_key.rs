@@ -50,7 +50,7 @@ pub(crate) async fn obtain(core: &Core, id: SecretKeyId) -> Answer<SealingKey> {
     Err(missing())
 }
 
-/// Returns the cluster's key once a majority has it. If it had to be created, also returns a notice for the operator.
+/// Returns the cluster's key once a majority has it. Before the first secret, also returns a notice for the operator.
 pub(crate) async fn establish(core: &Core) -> Answer<(SealingKey, Option<String>)> {
     let _alone = core.choosing_key.lock().await;
     let current = core.read().secret_key();
@@ -60,19 +60,21 @@ pub(crate) async fn establish(core: &Core) -> Answer<(SealingKey, Option<String>
     };
 
     let has_secrets = core.read().sealed_values() > 0;
-    let (key, notice) = match known {
-        Some(key) => (key, None),
+    let key = match known {
+        Some(key) => key,
         None if has_secrets => return Err(missing()),
-        None => {
-            let path = core.secret_key.path();
-            let notice = format!(
-                "created the recovery key {} on master {}; keep a copy, because `squall masters restore` needs it",
-                path.display(),
-                core.local.name
-            );
-            (save(core, SealingKey::new(core.env.random.bytes())).await?, Some(notice))
-        }
+        None => save(core, SealingKey::new(core.env.random.bytes())).await?,
     };
+
+    // The token of a slot can create the key, but a restore needs it only once it has encrypted a secret.
+    let notice = (!has_secrets).then(|| {
+        let path = core.secret_key.path();
+        format!(
+            "the recovery key is {} on master {}; keep a copy, because `squall masters restore` needs it",
+            path.display(),
+            core.local.name
+        )
+    });
 
     let id = SecretKeyId(key.id());
     if current != Some(id) {

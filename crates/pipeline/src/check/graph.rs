@@ -7,6 +7,7 @@ use squall_sql::front::ParsedQuery;
 
 use crate::document::{Entry, Node};
 use crate::model::owner;
+use crate::other_results::Followed;
 use crate::problem::{Problem, Problems, Span};
 
 /// The advice for an input that names a `late` stream which does not exist.
@@ -53,13 +54,16 @@ pub(super) fn report_sql(error: &SqlError, sql: &Node, file: &str, problems: &mu
 }
 
 impl<'n> Declared<'n> {
-    pub fn new(section: Section, entry: &'n Entry, file: &str, problems: &mut Problems) -> Self {
+    pub fn new(section: Section, entry: &'n Entry, file: &str, followed: &Followed, problems: &mut Problems) -> Self {
         let mut query = None;
         let sql = entry.node.get("sql").filter(|_| section == Section::Bolt);
         let inputs = match (section, sql.and_then(|node| Some((node, node.to_query()?)))) {
             (Section::Table | Section::Spout, _) => Some(Vec::new()),
             (_, Some((node, parsed))) => {
-                query = parsed.map_err(|error| report_sql(&error, node, file, problems)).ok();
+                query = parsed
+                    .map_err(|error| report_sql(&error, node, file, problems))
+                    .ok()
+                    .map(|it| followed.redirect(it));
                 let placed = |(name, span)| (name, node.place_in_query(file, Some(span)));
                 query.as_ref().map(|query| query.inputs().into_iter().map(placed).collect())
             }

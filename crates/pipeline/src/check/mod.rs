@@ -30,8 +30,9 @@ use crate::document::{self, Entry, Item, Node};
 use crate::files::Readable;
 use crate::fixtures;
 use crate::keys::{Dialect, TopKeys};
-use crate::model::{Component, DeployedSinks, NOMINAL_KEY, Original, Pipeline, Table};
+use crate::model::{Component, NOMINAL_KEY, Original, Pipeline, Table};
 use crate::options::Reader;
+use crate::other_results::{self, Followed, OtherResults, Resolver};
 use crate::problem::{InvalidFile, Problems, Quotable};
 use crate::sql_file::{self, Remarks};
 
@@ -96,17 +97,40 @@ impl Pipeline {
     /// # Errors
     /// Returns every problem found.
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
-        Self::parse_new(file, contents, params, Readable::Any)
+        Self::parse_among(file, contents, params, &OtherResults::default())
     }
 
-    /// Like [`parse`](Self::parse), but reads only the `readable` files.
+    /// Like [`parse`](Self::parse), for a pipeline that can name these `results`.
+    ///
+    /// # Errors
+    /// Returns every problem found.
+    pub fn parse_among(
+        file: &str,
+        contents: &[u8],
+        params: &[(String, String)],
+        results: &OtherResults,
+    ) -> Result<Self, InvalidFile> {
+        Self::parse_new(file, contents, params, &Readable::Any, results)
+    }
+
+    /// Like [`parse_among`](Self::parse_among), but reads only the `readable` files.
     pub(crate) fn parse_new(
         file: &str,
         contents: &[u8],
         params: &[(String, String)],
-        readable: Readable,
+        readable: &Readable,
+        results: &OtherResults,
     ) -> Result<Self, InvalidFile> {
-        Self::parse_within(file, contents, params, readable, STATE_REVISION).map(Self::with_default_clock)
+        let parse = |reads_all_columns| {
+            let resolver = Resolver { results: results.clone(), reads_all_columns };
+            let original = Original { resolver, ..Original::new(file, contents, params) };
+            Self::parse_clocked(&original, readable.clone(), STATE_REVISION, BTreeSet::new())
+        };
+
+        // With all columns of the results, an error can suggest the right one.
+        let parsed =
+            parse(false).or_else(|invalid| if results.catalog.is_empty() { Err(invalid) } else { parse(true) });
+        parsed.map(Self::with_default_clock)
     }
 
     /// Checks a file as it is written, for state that this `revision` of SQL has shaped.
@@ -117,12 +141,7 @@ impl Pipeline {
         readable: Readable,
         revision: u32,
     ) -> Result<Self, InvalidFile> {
-        let original = Original {
-            file: file.to_owned(),
-            contents: contents.to_vec(),
-            params: params.to_vec(),
-            sinks: DeployedSinks::default(),
-        };
+        let original = Original::new(file, contents, params);
         Self::parse_clocked(&original, readable, revision, BTreeSet::new())
     }
 
@@ -133,7 +152,7 @@ impl Pipeline {
         revision: u32,
         clocked: BTreeSet<String>,
     ) -> Result<Self, InvalidFile> {
-        let Original { file, contents, params, sinks } = original;
+        let Original { file, contents, params, .. } = original;
         let mut problems = Problems::default();
         let text = decode(file, contents)?;
         let mut quotable = Quotable::new(file, text);
@@ -145,7 +164,7 @@ impl Pipeline {
             }
         }
 
-        let document = read_clocked(file, text, &readable, &clocked, sinks, &mut problems);
+        let document = read_clocked(original, text, &readable, &clocked, &mut problems);
         let Some((root, remarks)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
@@ -161,12 +180,7 @@ impl Pipeline {
         root: &Node,
         params: &[(String, String)],
     ) -> Result<Self, InvalidFile> {
-        let original = Original {
-            file: name.to_owned(),
-            contents: Vec::new(),
-            params: params.to_vec(),
-            sinks: DeployedSinks::default(),
-        };
+        let original = Original::new(name, &[], params);
         let check = |clocked: BTreeSet<String>| {
             let mut root = root.clone();
             crate::clock::set_keys(&mut root, &clocked);
@@ -187,9 +201,10 @@ impl Pipeline {
     ) -> Result<Self, InvalidFile> {
         let params = Params::new(&root, &original.params, &mut problems);
         params.substitute(&mut root, &mut problems);
-        result::separate_names(&mut root);
 
         let known = problems.len();
+        other_results::add_sources(&mut root, text, &original.resolver, &mut problems);
+        result::separate_names(&mut root);
         readable.check(&root, &mut problems);
         if problems.len() > known {
             return Err(problems.into_error(&quotable));
@@ -263,15 +278,14 @@ pub(crate) fn read_document(
     readable: &Readable,
     problems: &mut Problems,
 ) -> Option<(Node, Remarks)> {
-    read_clocked(file, text, readable, &BTreeSet::new(), &DeployedSinks::default(), problems)
+    read_clocked(&Original::new(file, &[], &[]), text, readable, &BTreeSet::new(), problems)
 }
 
 fn read_clocked(
-    file: &str,
+    Original { file, sinks, resolver, .. }: &Original,
     text: &str,
     readable: &Readable,
     clocked: &BTreeSet<String>,
-    sinks: &DeployedSinks,
     problems: &mut Problems,
 ) -> Option<(Node, Remarks)> {
     if !sql_file::is_script(file, text) {
@@ -282,6 +296,7 @@ fn read_clocked(
 
     let check = |mut root: Node, problems: &mut Problems| {
         Params::default().substitute(&mut root, problems);
+        other_results::add_sources(&mut root, text, resolver, problems);
         result::separate_names(&mut root);
         readable.check(&root, problems);
         if !has_valid_size(&root, problems) || !problems.is_empty() {
@@ -435,6 +450,7 @@ impl<'a> Checker<'a> {
 
     fn declare<'n>(&mut self, root: &'n Node) -> Vec<Declared<'n>> {
         let problems = &mut self.reader.problems;
+        let followed = Followed::of(root);
         let mut declared: Vec<Declared<'n>> = Vec::new();
         for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink, Section::View, Section::Result] {
             for entry in root.section(section.name()) {
@@ -449,7 +465,7 @@ impl<'a> Checker<'a> {
                     if !is_valid_name(id) {
                         problems.at(&entry.span, format!("invalid name `{id}`")).help(name_rule());
                     }
-                    declared.push(Declared::new(section, entry, self.text, problems));
+                    declared.push(Declared::new(section, entry, self.text, &followed, problems));
                 }
             }
         }

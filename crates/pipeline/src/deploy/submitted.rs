@@ -14,6 +14,7 @@ use super::{Attachment, Deployment, PORTABLE, Worker, default_parallelism};
 use crate::codes;
 use crate::files::{Readable, submitted_name};
 use crate::model::{Pipeline, owner};
+use crate::other_results::OtherResults;
 use crate::problem::{InvalidFile, Problems, Quotable};
 use crate::secrets::{is_secret_name, likely_secrets};
 
@@ -39,6 +40,8 @@ pub struct Submitted<'a> {
     pub own_keys: &'a BTreeSet<String>,
     /// The components that start empty all the same.
     pub reset: &'a [String],
+    /// The results of the cluster's pipelines.
+    pub results: &'a OtherResults,
 }
 
 /// A compiled pipeline, with the facts that a master keeps about it.
@@ -86,7 +89,7 @@ impl Submitted<'_> {
 
     fn parse(&self) -> Result<Pipeline, InvalidFile> {
         let readable = Readable::Submitted(self.files.clone());
-        let pipeline = Pipeline::parse_new("the text", self.text.as_bytes(), self.params, readable)?;
+        let pipeline = Pipeline::parse_new("the text", self.text.as_bytes(), self.params, &readable, self.results)?;
         let pipeline = pipeline.keeping_keys(self.own_keys)?;
         let pipeline = if self.keeps_at_least_once { pipeline.keeping_at_least_once()? } else { pipeline };
         let pipeline =

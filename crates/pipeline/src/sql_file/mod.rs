@@ -135,7 +135,7 @@ pub(crate) fn parse(
     let remarks = Remarks {
         warnings: root.warnings.iter().map(|warning| printable(warning)).collect(),
         flink_differences: root.flink_differences,
-        may_expect_flink: script.dialect().is_none() && script.is_for_flink(),
+        may_expect_flink: script.dialect().is_none() && !script.tables.is_empty() && script.is_for_flink(),
         choices: root.choices,
         has_default_transactions,
         dialect_keys,

@@ -11,6 +11,7 @@ use squall_sql::front::script::{ColumnKind, Insert, Query, Script, Table, Times,
 
 use super::sources::Usage;
 use crate::model::owner;
+use crate::other_results::{is_result_name, source_name};
 use crate::problem::Problems;
 
 /// The query of a view or an insert.
@@ -150,7 +151,8 @@ fn inputs<'a>(script: &'a Script, text: &str, query: &Query, problems: &mut Prob
     let versioned = query.times().versioned;
 
     let mut inputs = Vec::new();
-    for (stream, span) in query.parsed().inputs() {
+    // The check of the document resolves the results of other pipelines.
+    for (stream, span) in query.parsed().inputs().into_iter().filter(|(stream, _)| !is_result_name(stream)) {
         let place = || byte_range(span, text).unwrap_or_else(|| query.span.clone());
         let Some(Word { text: name, .. }) = script.names().find(|name| name.is(owner(&stream))) else {
             let problem = problems.at(&place(), format!("unknown table or view `{stream}`"));
@@ -220,7 +222,10 @@ fn insert_bolt<'a>(
         return None;
     };
 
-    let first_input = |insert: &Insert| inputs[&insert.query.span.start].first().map_or("", |input| input.name);
+    let first_input = |insert: &Insert| match insert.query.parsed().inputs().first() {
+        Some((result, _)) if is_result_name(result) => source_name(&result.to_ascii_lowercase()),
+        _ => inputs[&insert.query.span.start].first().map_or_default(|input| input.name.to_owned()),
+    };
     let siblings = Vec::from_iter(script.inserts.iter().filter(|other| other.table.is(table)));
     let shares_input = siblings.iter().filter(|other| first_input(other) == first_input(insert)).count() > 1;
     // A bolt counts the constant rows that it has emitted, so an edited list needs a new one.

@@ -19,6 +19,7 @@ mod fixtures;
 mod held;
 #[cfg(feature = "onnx")]
 mod onnx;
+mod other_results;
 mod precompute;
 mod released;
 mod revisions;

@@ -4,6 +4,7 @@ mod bridge;
 mod cdc;
 mod changes;
 mod cleanup;
+mod contracts;
 mod edits;
 mod exactly_once;
 mod finished;

@@ -52,7 +52,18 @@ pub fn client() -> (PathBuf, TempDir) {
     let mut compile = Command::new(&python);
     compile.args(["-m", "grpc_tools.protoc"]).arg("-I").arg(&protos);
     compile.arg("--python_out").arg(generated.path()).arg("--grpc_python_out").arg(generated.path());
-    let files = ["common", "stats", "scaling", "topologies", "cluster", "blobs", "worker_link", "pipelines", "secrets"];
+    let files = [
+        "common",
+        "stats",
+        "scaling",
+        "topologies",
+        "cluster",
+        "blobs",
+        "worker_link",
+        "pipelines",
+        "results",
+        "secrets",
+    ];
     compile.args(files.map(|file| protos.join("squall/v1").join(file).with_extension("proto")));
     run("the protos don't compile", &mut compile);
     (python, generated)

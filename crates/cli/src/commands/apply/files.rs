@@ -1,29 +1,23 @@
-//! Finds pipeline files, and turns each into a request.
+//! Turns a pipeline file into a request.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use squall_control::edit::SAVEPOINT_PLAN_FILE;
-use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
+use squall_pipeline::{Attachment, Pipeline};
 use squall_proto::v1;
 use squall_runtime::checkpoint::format::Manifest;
-use squall_types::strip_bom;
+use squall_types::contract::ResultRead;
 use tempfile::TempPath;
 
-use super::lookup::{self, Found};
-use super::refusal;
 use crate::client::package::Package;
 use crate::client::{Session, upload};
 use crate::commands::checkpoints::PIECE_BYTES;
-use crate::commands::pipeline::{DialectArg, is_topology_file};
+use crate::commands::pipeline::{Found, Loaded, unreadable};
 use crate::error::CliError;
 
-/// The deepest nesting of folders. It also ends a cycle of links.
-const MAX_DEPTH: usize = 16;
 /// Files beyond this total are uploaded as blobs, to stay below the smallest message limit of a master.
 const MAX_INLINE_BYTES: u64 = 1 << 20;
-/// The files of other tools that often lie beside scripts.
-const OTHER_TOOLS: [&str; 4] = ["Cargo.toml", "pyproject.toml", "ruff.toml", "uv.toml"];
 
 /// A checked pipeline file.
 pub(super) struct File {
@@ -31,6 +25,8 @@ pub(super) struct File {
     pub name: String,
     pub request: v1::PipelineRequest,
     pub pipeline: Pipeline,
+    /// The results of other pipelines that it reads.
+    pub reads: Vec<ResultRead>,
     /// Whether the request has a savepoint.
     pub resumes: bool,
     large: Vec<(String, Package)>,
@@ -38,82 +34,11 @@ pub(super) struct File {
     savepoint: Option<TempPath>,
 }
 
-fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {
-    |source| CliError::File { what: "read", path: path.to_owned(), source }
-}
-
-/// Returns a file itself, or the pipeline files below a folder in the order of their paths.
-pub(super) fn find(path: &Path) -> Result<Vec<PathBuf>, CliError> {
-    if !path.metadata().map_err(unreadable(path))?.is_dir() {
-        return Ok(vec![path.to_owned()]);
-    }
-
-    let mut found = Vec::new();
-    walk(path, 0, &mut found)?;
-    if found.is_empty() {
-        let next = "check the path; to remove the last pipeline of a group, use `squall kill`";
-        return Err(refusal(format!("{} has no pipeline file", path.display()), next));
-    }
-
-    found.sort();
-    Ok(found)
-}
-
-fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), CliError> {
-    if depth > MAX_DEPTH {
-        let cause = format!("{} is more than {MAX_DEPTH} folders deep", folder.display());
-        return Err(refusal(cause, "remove any link that points to a folder above it"));
-    }
-
-    for entry in std::fs::read_dir(folder).map_err(unreadable(folder))? {
-        let path = entry.map_err(unreadable(folder))?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with('.') || OTHER_TOOLS.contains(&&*name) {
-            continue;
-        }
-
-        if path.is_dir() {
-            walk(&path, depth + 1, found)?;
-        } else if is_topology_file(&path) && !is_other_sql(&path).map_err(unreadable(&path))? {
-            found.push(path);
-        }
-    }
-    Ok(())
-}
-
-/// Returns `true` for a `.sql` file that sets no `connector`, such as a database's schema.
-///
-/// The text is not parsed, so that a pipeline with a syntax error is reported instead of being pruned.
-fn is_other_sql(path: &Path) -> io::Result<bool> {
-    if !path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
-        return Ok(false);
-    }
-
-    let mut start = Vec::new();
-    std::fs::File::open(path)?.take(MAX_FILE_BYTES as u64).read_to_end(&mut start)?;
-
-    // Without its zero bytes, a file that was saved as UTF-16 is recognized too.
-    start.retain(|byte| !byte.is_ascii_whitespace() && !b"\0'\"`".contains(byte));
-    Ok(!String::from_utf8_lossy(&start).to_ascii_lowercase().contains("connector="))
-}
-
 impl File {
-    /// Checks a file and collects the files that it names. It gets those parameters of `template` that it declares.
-    pub(super) fn load(path: &Path, template: &v1::PipelineRequest, dialect: &DialectArg) -> Result<Self, CliError> {
-        let contents = dialect.read(path)?;
-        let text = strip_bom(&String::from_utf8_lossy(&contents)).to_owned();
-        if text.contains("= \"<hidden ") {
-            let cause = format!("{} has a `<hidden N>` placeholder from a stored version", path.display());
-            return Err(refusal(cause, "write the value, or refer to a stored secret"));
-        }
-
-        let document = text.parse::<toml::Table>().unwrap_or_default();
-
-        let mut request = v1::PipelineRequest { text, ..template.clone() };
-        request.params.retain(|name, _| document.get("params").is_some_and(|params| params.get(name).is_some()));
-        let params = Vec::from_iter(request.params.clone());
-        let parse = || Ok(Pipeline::parse(&path.to_string_lossy(), &contents, &params)?);
-        let Found { pipeline, files } = lookup::find(path, parse)?;
+    /// Creates the request for a checked file from `template`.
+    pub(super) fn new(path: &Path, loaded: Loaded, template: &v1::PipelineRequest) -> Result<Self, CliError> {
+        let Loaded { text, params, found: Found { pipeline, files, .. }, reads } = loaded;
+        let mut request = v1::PipelineRequest { text, params: params.into_iter().collect(), ..template.clone() };
         request.text = pipeline.text_to_submit(&request.text);
 
         let mut large = Vec::new();
@@ -141,7 +66,12 @@ impl File {
         request.blobs.extend(large.iter().map(|(name, package)| (name.clone(), package.id.to_string())));
 
         let name = pipeline.name().to_owned();
-        Ok(Self { path: path.to_owned(), name, request, pipeline, resumes: false, large, savepoint: None })
+        Ok(Self { path: path.to_owned(), name, request, pipeline, reads, resumes: false, large, savepoint: None })
+    }
+
+    /// Returns `true` if the file reads a result of `pipeline`.
+    pub(super) fn reads(&self, pipeline: &str) -> bool {
+        self.reads.iter().any(|read| read.pipeline == pipeline)
     }
 
     /// Makes a new pipeline start from a savepoint.

@@ -1,28 +1,29 @@
 //! `squall apply`: makes the cluster match pipeline files.
 
 mod files;
-mod lookup;
+mod preview;
 mod prune;
 mod report;
 mod resume;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use squall_pipeline::OtherResults;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::pipeline_change::Action;
-use squall_types::{Code, duration};
+use squall_types::duration;
 use tokio::time::Instant;
 
 use self::files::File;
 use self::report::Report;
-use super::pipeline::{DialectArg, pair};
+use super::pipeline::{DialectArg, Folder, pair, refusal};
 use super::views;
 use crate::client::wait::{self, WaitArgs};
-use crate::client::{Output, Session, pipelines};
+use crate::client::{Output, Session, contracts, pipelines};
 use crate::commands::checkpoints::{EditArgs, EmptyStartArgs};
 use crate::error::{CliError, report};
 use crate::output::write;
@@ -76,10 +77,6 @@ pub struct ApplyArgs {
     wait_timeout: Duration,
 }
 
-fn refusal(what: String, next: &str) -> CliError {
-    CliError::Unusable { code: Code::new(7020), what, next: next.to_owned() }
-}
-
 /// Prints the errors of single pipelines, so that one does not hide the others.
 struct Failures {
     output: Output,
@@ -116,7 +113,12 @@ impl Failures {
 }
 
 impl ApplyArgs {
-    fn load(&self, failures: &mut Failures) -> Result<Vec<File>, CliError> {
+    /// Returns the valid files, each after those whose results it reads, and the paths of the skipped `.sql` files.
+    async fn load(
+        &self,
+        session: &mut Session,
+        failures: &mut Failures,
+    ) -> Result<(Vec<File>, Vec<PathBuf>), CliError> {
         if self.prune && !(self.yes || self.dry_run) {
             return Err(refusal("--prune removes pipelines and their state".to_owned(), "add --dry-run or --yes"));
         }
@@ -128,7 +130,6 @@ impl ApplyArgs {
         let folder =
             std::env::current_dir().map_err(|source| CliError::System { what: "find the current folder", source })?;
         let template = v1::PipelineRequest {
-            params: self.params.iter().cloned().collect(),
             base_folder: self.base_folder.clone().or_else(|| folder.to_str().map(str::to_owned)).unwrap_or_default(),
             group: self.group.clone().unwrap_or_default(),
             upgrade: self.upgrade,
@@ -140,33 +141,21 @@ impl ApplyArgs {
             ..Default::default()
         };
 
-        let mut paths = self.paths.iter().map(|path| files::find(path)).collect::<Result<Vec<_>, _>>()?.concat();
-        let mut seen = BTreeSet::new();
-        paths.retain(|path| seen.insert(path.canonicalize().unwrap_or_else(|_| path.clone())));
+        let mut folder = Folder::read(&self.paths, &self.params, &self.dialect)?;
+        let known = if folder.needs_cluster() { contracts::results(session).await? } else { OtherResults::default() };
+        let skipped = folder.settle(&known)?;
 
-        if let Some(option) = self.edit.first().filter(|_| paths.len() > 1) {
-            let cause = format!("{option} applies to one pipeline, but {} files were found", paths.len());
+        if !self.edit.reset.is_empty() && folder.count() > 1 {
+            let cause = format!("--reset applies to one pipeline, but {} files were found", folder.count());
             return Err(refusal(cause, "name only that pipeline's file"));
         }
 
-        let mut loaded = Vec::<File>::new();
-        for path in paths {
-            let Some(file) = failures.check(&path.to_string_lossy(), File::load(&path, &template, &self.dialect))?
-            else {
-                continue;
-            };
-            if let Some(other) = loaded.iter().find(|other| other.name == file.name) {
-                let cause = format!("{} and {} both define {}", other.path.display(), path.display(), file.name);
-                return Err(refusal(cause, "give each pipeline its own `name`"));
-            }
-            loaded.push(file);
+        let mut files = Vec::new();
+        for (path, loaded) in folder.load(known, &self.params)? {
+            let file = loaded.and_then(|loaded| File::new(&path, loaded, &template));
+            files.extend(failures.check(&path.to_string_lossy(), file)?);
         }
-
-        let unused = self.params.iter().find(|(name, _)| loaded.iter().all(|it| !it.request.params.contains_key(name)));
-        match unused.filter(|_| failures.first.is_none()) {
-            Some((name, _)) => Err(refusal(format!("no file declares the parameter `{name}`"), "check its name")),
-            None => Ok(loaded),
-        }
+        Ok((files, skipped))
     }
 }
 
@@ -174,7 +163,7 @@ impl ApplyArgs {
 pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let output = session.settings.output;
     let mut failures = Failures { output, first: None };
-    let mut files = args.load(&mut failures)?;
+    let (mut files, skipped) = args.load(session, &mut failures).await?;
     if let Some(code) = failures.end("nothing was changed") {
         return Ok(code);
     }
@@ -186,21 +175,16 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         resume::attach_file(session, &mut files, savepoint).await?;
     }
 
-    let mut changes = Vec::new();
-    for file in &files {
-        file.upload(session).await?;
-        let request = v1::PipelineRequest { planned_slots: new_slots(&changes), ..file.request.clone() };
-        let planned = pipelines::plan(session, &request, args.wait_timeout).await;
-        changes.extend(failures.check(&file.path.to_string_lossy(), planned)?);
-    }
+    let pruned = match args.group.as_ref().filter(|_| args.prune) {
+        Some(group) => prune::find(session, group, &files, &skipped).await?,
+        None => Vec::new(),
+    };
+    let changes = preview::all(session, &mut files, &pruned, args.wait_timeout, &mut failures).await?;
     if let Some(code) = failures.end("nothing was changed") {
         return Ok(code);
     }
 
-    let pruned = match args.group.as_ref().filter(|_| args.prune) {
-        Some(group) => prune::find(session, group, &changes).await?,
-        None => Vec::new(),
-    };
+    prune::check_targets(session, &pruned, &changes).await?;
     views::warn(&shared_files(&files, &changes));
 
     let has_reset = !args.edit.reset.is_empty();
@@ -213,35 +197,7 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         return session.show(&report);
     }
 
-    // An unchanged pipeline is applied only if it is red, in case a restore has lost its files.
-    let topologies = session.topologies().await?;
-    let mut applied = Vec::new();
-    for (file, planned) in files.iter().zip(report.changes) {
-        let is_red = topologies.iter().any(|it| it.name == file.name && it.health() == v1::Health::Red);
-        let change = match planned.action() {
-            Action::None if !is_red => Ok(planned.clone()),
-            _ => pipelines::apply(session, &file.request, &planned, args.wait_timeout).await,
-        };
-
-        match failures.check(&file.path.to_string_lossy(), change)? {
-            Some(change) => {
-                warn(&change, &planned, output);
-                applied.push(change);
-            }
-            None => report.failed.push(planned.name),
-        }
-    }
-    report.changes = applied;
-
-    let began = Instant::now();
-    for change in &report.changes {
-        let left = Duration::from_secs(args.wait_timeout.saturating_sub(began.elapsed()).as_secs_f64().ceil() as u64);
-        let working = wait::working(session, &WaitArgs::of(left), &change.name, change.version).await;
-        if failures.check(&change.name, working)?.is_none() {
-            report.failed.push(change.name.clone());
-        }
-    }
-
+    apply_all(session, &files, &mut report, args.wait_timeout, &mut failures).await?;
     if failures.first.is_none() {
         warn_of_issues(session, &report.changes).await?;
     }
@@ -259,6 +215,66 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
 
     _ = session.show(&report)?;
     Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
+}
+
+/// Applies the planned changes in the order of `files`, and waits until the pipelines work.
+async fn apply_all(
+    session: &mut Session,
+    files: &[File],
+    report: &mut Report,
+    patience: Duration,
+    failures: &mut Failures,
+) -> Result<(), CliError> {
+    let topologies = session.topologies().await?;
+    let mut finished = Vec::new();
+
+    for (file, planned) in files.iter().zip(std::mem::take(&mut report.changes)) {
+        // An unchanged pipeline is applied only if it is red, in case a restore has lost its files.
+        let is_red = topologies.iter().any(|it| it.name == file.name && it.health() == v1::Health::Red);
+        if planned.action() == Action::None && !is_red {
+            warn(&planned, &planned, failures.output);
+            report.changes.push(planned);
+            continue;
+        }
+
+        for input in report.changes.iter().filter(|it| it.action() != Action::None && file.reads(&it.name)) {
+            if !finished.contains(&input.name) {
+                finished.push(input.name.clone());
+                let working = wait::working(session, &WaitArgs::of(patience), &input.name, input.version).await;
+                report.failed.extend(failures.check(&input.name, working)?.is_none().then(|| input.name.clone()));
+            }
+        }
+
+        let change = async {
+            if let Some(input) = report.failed.iter().find(|name| file.reads(name)) {
+                let what = format!("{} is not applied, because it reads results of {input}", file.name);
+                return Err(CliError::NotYet { what, next: format!("run the command again once {input} works") });
+            }
+            for read in file.reads.iter().filter(|read| files.iter().any(|it| it.name == read.pipeline)) {
+                contracts::served(session, read, patience).await?;
+            }
+            pipelines::apply(session, &file.request, &planned, patience).await
+        };
+
+        let change = change.await;
+        match failures.check(&file.path.to_string_lossy(), change)? {
+            Some(change) => {
+                warn(&change, &planned, failures.output);
+                report.changes.push(change);
+            }
+            None => report.failed.push(planned.name),
+        }
+    }
+
+    let began = Instant::now();
+    for change in report.changes.iter().filter(|change| !finished.contains(&change.name)) {
+        let left = Duration::from_secs(patience.saturating_sub(began.elapsed()).as_secs_f64().ceil() as u64);
+        let working = wait::working(session, &WaitArgs::of(left), &change.name, change.version).await;
+        if failures.check(&change.name, working)?.is_none() {
+            report.failed.push(change.name.clone());
+        }
+    }
+    Ok(())
 }
 
 /// Prints the warnings of a change, except those that the diff of its `preview` has shown.
@@ -294,14 +310,4 @@ fn shared_files(files: &[File], changes: &[v1::PipelineChange]) -> Vec<String> {
         }
     }
     warnings
-}
-
-/// Counts the slots that the planned new pipelines will take.
-fn new_slots(changes: &[v1::PipelineChange]) -> u32 {
-    let mut slots = BTreeSet::new();
-    for change in changes.iter().filter(|change| change.action() == Action::Create) {
-        let moves = change.plan.iter().flat_map(|plan| &plan.moves).filter(|it| it.topology == change.name);
-        slots.extend(moves.map(|it| (&change.name, it.to.as_ref().map(|slot| &slot.worker))));
-    }
-    u32::try_from(slots.len()).unwrap_or(u32::MAX)
 }

@@ -5,16 +5,16 @@ use std::path::Path;
 
 use squall_control::Origin;
 use squall_control::edit::{ChoiceKind, OpenChoices, Plan};
-use squall_pipeline::{Attachment, Guarantee, Pipeline};
+use squall_pipeline::{Attachment, Guarantee, Links, OtherResults, Pipeline};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::codes;
 
-use super::{DialectArg, load};
-use crate::client::Session;
+use super::DialectArg;
 use crate::client::package::Package;
 use crate::client::submission::Submission;
+use crate::client::{Session, contracts};
 use crate::commands::checkpoints::{EditArgs, taken_over};
 use crate::compile;
 use crate::error::CliError;
@@ -99,6 +99,21 @@ async fn plan_of(state: Continues, name: &str, session: &mut Session) -> Result<
     Ok(Some(plan.unwrap_or_default()))
 }
 
+/// Reads and checks a pipeline. The cluster supplies the results that it names.
+async fn load(
+    path: &Path,
+    params: &[(String, String)],
+    dialect: &DialectArg,
+    session: &mut Session,
+) -> Result<Pipeline, CliError> {
+    let contents = dialect.read(path)?;
+    let file = path.to_string_lossy();
+
+    let names_results = Links::of(&file, &contents, params).is_some_and(|links| !links.named.is_empty());
+    let results = if names_results { contracts::results(session).await? } else { OtherResults::default() };
+    Ok(Pipeline::parse_among(&file, &contents, params, &results)?)
+}
+
 /// Checks a file against the cluster's workers. The package is `runtime`, or else this binary.
 pub async fn prepare(
     file: &Path,
@@ -115,7 +130,7 @@ pub async fn prepare(
     let rebuilds = edit.rebuild().is_some();
 
     // A rebuild replaces the state, but not the messages in a topic.
-    let mut pipeline = load(file, params, dialect)?;
+    let mut pipeline = load(file, params, dialect, session).await?;
     let topics = own_keys(&state, &pipeline, session).await?;
     pipeline = pipeline.keeping_keys(&topics)?;
 

@@ -2,9 +2,12 @@
 //! handles pipeline files.
 
 mod backtest;
+mod check;
 mod deploy;
 mod editor;
+mod folder;
 mod log_fields;
+mod lookup;
 mod progress;
 mod resume;
 mod run;
@@ -21,18 +24,20 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use squall::Options;
-use squall_pipeline::{DIALECTS, MAX_FILE_BYTES, Outline, Pipeline, script_in_dialect};
+use squall_pipeline::{DIALECTS, MAX_FILE_BYTES, Pipeline, script_in_dialect};
 
 pub use backtest::{BacktestArgs, backtest};
+pub use check::{CheckArgs, PathsArgs, check};
 pub use deploy::{Continues, Prepared, is_topology_file, prepare};
+pub use folder::{Folder, Loaded, refusal, unreadable};
+pub use lookup::Found;
 pub(super) use progress::print_logs;
 pub use run::{RunArgs, run};
 pub use sql::{SqlArgs, sql};
 pub use test::test;
 
-use crate::client::Output;
 use crate::error::{CliError, PipelineError};
-use crate::output::{View, show, write};
+use crate::output::write;
 
 /// A pipeline and its parameters.
 #[derive(clap::Args)]
@@ -85,16 +90,6 @@ impl DialectArg {
     }
 }
 
-/// The arguments of `squall check`.
-#[derive(clap::Args)]
-pub struct CheckArgs {
-    #[command(flatten)]
-    file: FileArgs,
-    /// Print the plan of each query, and the state that it keeps
-    #[arg(long)]
-    explain: bool,
-}
-
 /// Parses `KEY=VALUE`.
 pub fn pair(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
@@ -124,23 +119,6 @@ pub(super) fn runtime_options(cores: Option<NonZeroUsize>) -> Options {
     // a short stall only means that the machine is loaded.
     options.stuck_after = Duration::from_secs(10);
     options
-}
-
-impl View for Outline {
-    fn text(&self, _: bool) -> String {
-        self.to_string()
-    }
-
-    fn json(&self) -> serde_json::Value {
-        serde_json::json!(self)
-    }
-}
-
-/// Checks a file and prints its graph.
-pub fn check(args: &CheckArgs, output: Output) -> Result<ExitCode, CliError> {
-    let pipeline = args.file.load()?;
-    show(&if args.explain { pipeline.explain() } else { pipeline.outline() }, output)?;
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the JSON Schema of pipeline files.

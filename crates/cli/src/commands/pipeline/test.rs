@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use squall_pipeline::TestResult;
 
-use super::FileArgs;
+use super::PathsArgs;
 use super::progress::{is_from_component, print_logs};
 use crate::client::Output;
 use crate::error::{CliError, PipelineError};
@@ -59,13 +59,23 @@ impl View for Results {
     }
 }
 
-/// Runs the tests. Exits with 1 if one fails, or if the file has none.
-pub fn test(args: &FileArgs, output: Output) -> Result<ExitCode, CliError> {
+/// Runs the tests. Exits with 1 if one fails, or if no file has any.
+pub fn test(args: &PathsArgs, output: Output) -> Result<ExitCode, CliError> {
     print_logs(output, is_from_component);
-    let results = Results(args.load()?.test());
-    if results.0.is_empty() {
-        return Err(PipelineError::NoTests(args.file.clone()).into());
+
+    let mut results = Results(Vec::new());
+    let failure = args.each(output, |pipeline| {
+        for mut result in pipeline.test() {
+            if !args.is_one_file() {
+                result.name = format!("{}.{}", pipeline.name(), result.name);
+            }
+            results.0.push(result);
+        }
+    })?;
+    if results.0.is_empty() && failure.is_none() {
+        return Err(PipelineError::NoTests(args.paths[0].clone()).into());
     }
+
     show(&results, output)?;
-    Ok(ExitCode::from(u8::from(results.failed() > 0)))
+    Ok(failure.unwrap_or_else(|| ExitCode::from(u8::from(results.failed() > 0))))
 }

@@ -106,7 +106,8 @@ fn desired_slot(slot: &DesiredSlot) -> v1::DesiredSlot {
         executors: if slot.runs_executors { placed_executors(&slot.shape, &slot.assignment) } else { Vec::new() },
         peers: slot.peers.iter().map(peer).collect(),
         description: description(slot),
-        has_secrets: slot.has_secrets,
+        // A reader of results gets its token along with the secrets.
+        has_secrets: slot.has_secrets || !squall_types::contract::read_by(checked.topology()).is_empty(),
         log_level: slot.controls.log_level.map_or_default(|level| level.to_string()),
         store_id: slot.store_id,
         parallelism: slot.assignment.parallelism(checked),

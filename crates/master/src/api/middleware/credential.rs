@@ -13,6 +13,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::api::fault::Fault;
+use crate::api::slot_token::Grant;
 use crate::certs::{Identity, Peer};
 use crate::core::Core;
 use crate::tokens::{Denied, Secret};
@@ -21,19 +22,21 @@ use crate::tokens::{Denied, Secret};
 const CHECK: Duration = Duration::from_secs(1);
 
 /// The credential that a caller presented.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) enum Credential {
     Token(SecretHash),
     Certificate { expires_at: UnixMillis },
     NodeKey(Fingerprint),
+    Slot(Grant),
 }
 
 impl Credential {
     /// Returns the credential of a request. Daemons keep their connections when their certificates expire, so
     /// that a missed renewal does not stop the cluster at once.
-    pub(super) fn of(request: &Request<Body>) -> Option<Self> {
+    pub(super) fn of(request: &Request<Body>, core: &Core) -> Option<Self> {
         if let Some(header) = request.headers().get(http::header::AUTHORIZATION).and_then(|it| it.to_str().ok()) {
-            return Secret::from_header(header).map(|secret| Self::Token(secret.hash()));
+            let token = Secret::from_header(header).map(|secret| Self::Token(secret.hash()));
+            return token.or_else(|| Grant::open(core, header).map(Self::Slot));
         }
         let peer = request.extensions().get::<Peer>()?;
         if let Some(key) = peer.node_key {
@@ -45,9 +48,10 @@ impl Credential {
     }
 
     /// Checks that the credential is still valid.
-    pub(super) fn check(self, core: &Core) -> Result<(), Denied> {
+    pub(super) fn check(&self, core: &Core) -> Result<(), Denied> {
         let now = core.env.clock.now();
-        match self {
+        match *self {
+            Self::Slot(ref grant) => grant.versions(&core.read()).next().map(drop).ok_or(Denied::Unknown),
             Self::Token(hash) => core.read().token(&hash, now).map(drop).ok_or(Denied::Unknown),
             Self::Certificate { expires_at } if expires_at < now => Err(Denied::CertificateExpired),
             Self::NodeKey(key) if core.read().is_revoked(key) => Err(Denied::NodeRemoved),

@@ -27,13 +27,14 @@ use tonic::service::Routes;
 use crate::api::denials::{Denial, Denials};
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
+use crate::api::slot_token::Grant;
 use crate::certs::{Identity, Peer};
 use crate::core::Core;
 use crate::http::Readiness;
 use crate::metrics::Metrics;
 use crate::tokens::Denied;
 pub(crate) use caller::Security;
-use caller::{AccessRequest, Rejection, admit, origin};
+use caller::{AccessRequest, Principal, Rejection, admit, origin};
 use credential::Credential;
 pub(crate) use gateway::DashboardGateway;
 pub(crate) use layer::MiddlewareLayer;
@@ -138,7 +139,9 @@ impl Middleware {
         let of_client = (call.access != Access::Master).then(|| limiter.take(caller::address(&context.origin)));
         let _share = of_client.transpose().map_err(too_many)?;
         request.extensions_mut().insert(context);
-        let Some(credential) = Credential::of(&request) else { return self.route(call, request, core, routes).await };
+        let Some(credential) = Credential::of(&request, core) else {
+            return self.route(call, request, core, routes).await;
+        };
         credential.check(core)?;
         let routed = self.route(call, request, core, routes);
         let response = match call.sends {
@@ -147,7 +150,7 @@ impl Middleware {
             Sends::One => routed.await?,
             Sends::Many => tokio::select! {
                 biased;
-                fault = credential.ended(core.clone()) => return Err(fault),
+                fault = credential.clone().ended(core.clone()) => return Err(fault),
                 response = routed => response?,
             },
         };
@@ -202,6 +205,13 @@ impl Middleware {
         let admitted = match core {
             Some(core) if peer.and_then(|peer| peer.node_key).is_some_and(|key| core.read().is_revoked(key)) => {
                 Err(Rejection { denied: Denied::NodeRemoved, actor: None })
+            }
+            Some(core)
+                if call.access == Access::Results
+                    && let Some(grant) = access_request.authorization.and_then(|header| Grant::open(core, header)) =>
+            {
+                let principal = grant.caller(&core.read()).map(|caller| Principal { actor: caller.actor(), caller });
+                principal.ok_or(Rejection { denied: Denied::Unknown, actor: None })
             }
             Some(core) => admit(&access_request, Some(&core.read()), core.env.clock.now()),
             None => admit(&access_request, None, UnixMillis::ZERO),

@@ -91,6 +91,7 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Pipelines/Plan", Role::Operate, Place::Leader),
     one("/squall.v1.Pipelines/Apply", Role::Operate, Place::Leader),
     one("/squall.v1.Pipelines/Get", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Contracts", Role::Operate, Place::Leader),
     one("/squall.v1.Pipelines/RegisterRuntime", Role::Operate, Place::Leader),
     one("/squall.v1.Pipelines/Runtimes", Role::Operate, Place::Leader),
     one("/squall.v1.Secrets/Set", Role::Operate, Place::Leader),

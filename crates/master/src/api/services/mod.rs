@@ -6,6 +6,7 @@ pub(crate) mod checkpoints;
 mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod conditions;
+mod contracts;
 mod costs;
 mod dry_run;
 mod edits;

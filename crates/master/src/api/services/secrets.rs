@@ -17,6 +17,7 @@ use super::{dry_run, link, read, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
+use crate::api::slot_token::Grant;
 use crate::core::Core;
 use crate::health::rollouts;
 use crate::stores::secret_key;
@@ -203,11 +204,20 @@ impl SecretDelivery for SecretsService {
         &self,
         request: Request<internal::SecretValuesRequest>,
     ) -> Result<Response<internal::SecretValues>, Status> {
-        let worker = read::parsed("worker", &request.get_ref().worker)?;
+        let worker: squall_types::cluster::WorkerName = read::parsed("worker", &request.get_ref().worker)?;
         let name: TopologyName = read::parsed("topology", &request.get_ref().topology)?;
-        link::may_be(&private(&self.0, &request)?.caller, &worker)?;
+        link::may_be(&read::context(&request)?.caller, &worker)?;
 
         self.0.barrier().await?;
+        if let Err(fault) = private(&self.0, &request) {
+            // A reader of results asks only for its token, and tries without one.
+            let has_secrets = self.0.read().secrets_of(&name).next().is_some();
+            return if has_secrets { Err(fault.into()) } else { Ok(Response::new(internal::SecretValues::default())) };
+        }
+
+        let store_id = self.0.read().topology(&name).map_or(0, Deployed::store_id);
+        let token = Grant { topology: name.clone(), worker: worker.clone(), store_id }.token(&self.0).await?;
+
         let id = self.0.read().secret_key();
         let Some(id) = id else { return Ok(Response::new(internal::SecretValues::default())) };
         let key = secret_key::obtain(&self.0, id).await?;
@@ -226,6 +236,7 @@ impl SecretDelivery for SecretsService {
                 values.insert(SecretPolicy::previous_name(secret.as_str()), previous);
             }
         }
+        values.extend(token.map(|token| (squall_types::contract::SLOT_TOKEN.to_owned(), token)));
         Ok(Response::new(internal::SecretValues { values }))
     }
 

@@ -16,8 +16,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
 use super::{
-    checkpoint_rules, dry_run, edits, empty_start, logs, overrides, read, rebalance, scaling, staged_rows, state_moves,
-    upgrade, waiting_secrets,
+    checkpoint_rules, contracts, dry_run, edits, empty_start, logs, overrides, read, rebalance, scaling, staged_rows,
+    state_moves, upgrade, waiting_secrets,
 };
 use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
@@ -264,6 +264,7 @@ impl Topologies for TopologiesService {
         let meta = read::meta(header.mutation.clone(), context)?;
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
         empty_start::check_new(&self.0, &header).await?;
+        let contract = contracts::check_submitted(&self.0.read(), &header.description)?;
         let reviewed = edits::review(&self.0, &mut header).await?;
         let shared = super::pipelines::sharing::check_description(&self.0.read(), &header.description)?;
         let (mut submit, size) = read::submit(header)?;
@@ -274,14 +275,18 @@ impl Topologies for TopologiesService {
         }
         let name = submit.name.clone();
         let (outcome, lost) = self.submit_as(meta, submit, options).await?;
-        Ok(self.submitted(&outcome, &name, [warnings, reviewed.warnings(), shared, lost].concat()).await)
+        Ok(self.submitted(&outcome, &name, [warnings, reviewed.warnings(), shared, contract, lost].concat()).await)
     }
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
         self.0.barrier().await?;
         let sees_rows = read::context(&request)?.sees_rows();
         let what = request.into_inner().what.ok_or_else(|| Fault::field("what", "a change to plan is required"))?;
-        Ok(Response::new(dry_run::plan(&self.0, what, sees_rows).await?))
+        let effects = contracts::check_preview(&self.0.read(), &what)?;
+
+        let mut plan = dry_run::plan(&self.0, what, sees_rows).await?;
+        plan.costs.extend(effects);
+        Ok(Response::new(plan))
     }
 
     async fn list(
@@ -491,6 +496,7 @@ impl Topologies for TopologiesService {
         let now = self.0.cluster_time();
         let again = matches!(self.0.read().answered(meta.request, now), Ok(Some(_)));
         let undone = upgrade::to_undo(&self.0.read(), &name, to, again)?;
+        let contract = if again { Vec::new() } else { contracts::check_rollback(&self.0.read(), &request)? };
         if !again {
             staged_rows::review_rollback(&self.0, &request).await?;
         }
@@ -509,7 +515,7 @@ impl Topologies for TopologiesService {
             (is_blue_green, rollback::target(&state, &name, to, request.reset_parallelism)?)
         };
         let (outcome, lost) = self.deploy(meta, &name, target, options, is_blue_green).await?;
-        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
+        Ok(self.submitted(&outcome, &name, [warnings, contract, lost].concat()).await)
     }
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<logs::Lines>, Status> {

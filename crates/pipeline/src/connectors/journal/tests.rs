@@ -27,6 +27,7 @@ fn compile(text: &str) -> Compiled {
         keeps_at_least_once: false,
         own_keys: &BTreeSet::new(),
         reset: &[],
+        results: &crate::OtherResults::default(),
     };
     submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{invalid}"))
 }

@@ -81,6 +81,7 @@ fn edited(old: &Topology, text: &str) -> Topology {
         keeps_at_least_once: false,
         own_keys: &BTreeSet::new(),
         reset: &[],
+        results: &squall_pipeline::OtherResults::default(),
     };
 
     let compiled = if plan(old).predates_default() {

@@ -94,6 +94,7 @@ fn compile(file: &str, old: &Plan) -> (Topology, Option<String>) {
         keeps_at_least_once: old.open_choices.allows(ChoiceKind::Delivery),
         own_keys: &old.targets_with_own_keys(),
         reset: &[],
+        results: &squall_pipeline::OtherResults::default(),
     };
     let compiled = submitted.compile(&[], false, 0).unwrap_or_else(|invalid| panic!("{file}: {invalid}"));
 

@@ -55,6 +55,7 @@ fn submit(text: &str) -> Result<Compiled, InvalidFile> {
         keeps_at_least_once: false,
         own_keys: &BTreeSet::new(),
         reset: &[],
+        results: &squall_pipeline::OtherResults::default(),
     };
 
     submitted.compile(&[], true, 1)

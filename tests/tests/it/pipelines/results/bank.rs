@@ -171,10 +171,7 @@ pub async fn money_adds_up_through_kills_and_edits(site: &Site) {
     let renamed = site.cluster.folder().join("renamed.toml");
     std::fs::write(&renamed, format!("{BRANCHES}name = 'sums'")).unwrap();
     let plan = site.cluster.squall(&["apply", renamed.to_str().unwrap(), "--dry-run"]);
-    assert!(
-        format!("{plan:?}").contains("branches.totals; these pipelines read results of branches: regions"),
-        "{plan:?}"
-    );
+    assert!(format!("{plan:?}").contains("regions reads branches.totals, which then does not exist"), "{plan:?}");
 
     // The last master answers without a quorum.
     site.cluster.kill(&masters[0].name);

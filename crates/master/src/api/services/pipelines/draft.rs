@@ -20,7 +20,7 @@ use super::savepoint::Savepoint;
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::services::pipeline_input::{self as input, Input};
-use crate::api::services::{edits, overrides, read, rebalance};
+use crate::api::services::{contracts, edits, overrides, read, rebalance};
 use crate::core::Core;
 use crate::pipelines::compiler::own_binary;
 use crate::pipelines::diff;
@@ -62,6 +62,26 @@ impl Existing {
 
     fn group(&self) -> &str {
         self.topology.shape().origin().map_or("", |origin| &origin.group)
+    }
+
+    /// Refuses an edit that this version or its readers cannot take.
+    async fn review(
+        &self,
+        core: &Core,
+        request: &v1::PipelineRequest,
+        source: &Source,
+        header: &v1::SubmitHeader,
+        compiled: &Compiled,
+    ) -> Answer<Option<Review>> {
+        let description = compiled.description.to_string();
+        self.check_base_folder(source, &read::topology(&description)?)?;
+
+        // No flag that the review can ask for would help against this refusal.
+        contracts::check(&core.read(), &description, contracts::Together::of(request))?;
+
+        let mut update = v1::SubmitHeader { description, ..header.clone() };
+        update.options.get_or_insert_default().update = true;
+        Ok(edits::review(core, &mut update).await?.review)
     }
 
     /// Refuses an edit that would move relative paths, because a source would take its files for new ones.
@@ -143,7 +163,9 @@ impl Draft {
             return Err(Fault::field("group", "use up to 128 ASCII letters, digits, '_', '-' and '.'"));
         }
 
-        let input = Input::read(core, request).await?;
+        let mut input = Input::read(core, request).await?;
+        input.request.results = contracts::catalog(&core.read(), &request.planned_results);
+
         match &request.based_on {
             Some(base) if input.request.text.is_empty() && request.upgrade => {
                 Self::without_text(core, &read::parsed("based_on.name", &base.name)?, request.delete_stale).await
@@ -216,14 +238,10 @@ impl Draft {
         options.delete_stale = request.delete_stale;
         options.start_empty = request.start_empty;
 
-        let mut review = None;
-        if let Some(existing) = &existing {
-            existing.check_base_folder(&source, &read::topology(&compiled.description.to_string())?)?;
-
-            let mut update = v1::SubmitHeader { description: compiled.description.to_string(), ..header.clone() };
-            update.options.get_or_insert_default().update = true;
-            review = edits::review(core, &mut update).await?.review;
-        }
+        let review = match &existing {
+            Some(existing) => existing.review(core, request, &source, &header, &compiled).await?,
+            None => None,
+        };
 
         let origin = origin(request, &compiled, &runtime, existing.as_ref());
         let (diff, edit) = match &existing {
@@ -302,6 +320,11 @@ impl Draft {
             let before = format!("{} ({})", convert::release(old), package.short());
             change.diff +=
                 &diff::value("release", &before, &format!("{} ({})", runtime.release, runtime.package.short()));
+        }
+
+        // The same text reads other columns once a result that it names has changed.
+        if change.diff.is_empty() {
+            change.diff = contracts::diff(old, &self.header.description);
         }
 
         // An update of a killed pipeline is refused, which tells the caller to wait for its removal.

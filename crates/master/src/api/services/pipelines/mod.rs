@@ -16,6 +16,7 @@ use squall_types::cluster::{Revision, UserName};
 use tonic::{Request, Response, Status};
 
 use self::draft::Draft;
+use super::contracts::{self, Together};
 use super::pipeline_input::{self as input, Input};
 use super::topologies::TopologiesService;
 use super::{dry_run, edits, empty_start, read, upgrade};
@@ -76,6 +77,12 @@ impl PipelinesService {
 
         let shared = sharing::check(&state, &draft)?;
         draft.change.warnings.extend(shared);
+
+        let description = &draft.header.description;
+        draft.change.warnings.extend(contracts::check(&state, description, Together::of(request))?);
+
+        let results = squall_types::contract::declared_by(&read::topology(description)?);
+        draft.change.results = squall_proto::contract::to_declared(results);
         Ok(draft)
     }
 
@@ -152,6 +159,7 @@ impl Pipelines for PipelinesService {
     ) -> Result<Response<v1::CheckPipelineResponse>, Status> {
         self.0.barrier().await?;
         let mut input = Input::read(&self.0, request.get_ref()).await?;
+        input.request.results = contracts::catalog(&self.0.read(), &request.get_ref().planned_results);
         let workspace = input.stage(&self.0).await?;
 
         let mut response = v1::CheckPipelineResponse::default();
@@ -179,7 +187,10 @@ impl Pipelines for PipelinesService {
         Ok(Response::new(change))
     }
 
-    async fn apply(&self, request: Request<v1::PipelineRequest>) -> Result<Response<v1::PipelineChange>, Status> {
+    async fn apply(&self, mut request: Request<v1::PipelineRequest>) -> Result<Response<v1::PipelineChange>, Status> {
+        // Only a preview may assume results that the cluster lacks.
+        request.get_mut().planned_results.clear();
+
         let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
         let draft = self.draft(request.get_ref(), meta.actor.as_ref()).await?;
         self.store(&draft).await?;
@@ -217,6 +228,11 @@ impl Pipelines for PipelinesService {
             release: origin.release,
             targets: Vec::from_iter(source.targets),
         }))
+    }
+
+    async fn contracts(&self, _: Request<v1::ContractsRequest>) -> Result<Response<v1::ContractsResponse>, Status> {
+        self.0.barrier().await?;
+        Ok(Response::new(v1::ContractsResponse { pipelines: contracts::list(&self.0.read()) }))
     }
 
     async fn register_runtime(

@@ -1,9 +1,8 @@
-//! Checks a change for the targets, positions and results that another pipeline or a client already uses.
+//! Checks a change for the targets and positions that another pipeline already uses.
 
 use squall_control::edit::{Clash, Node, PLAN, Plan, Role, clash, shared_positions};
 use squall_control::{Deployed, Lifecycle, State};
 use squall_types::Code;
-use squall_types::result::RESULT;
 use squall_types::topology::Topology;
 
 use super::draft::Draft;
@@ -11,7 +10,6 @@ use crate::api::fault::{Answer, Fault};
 use crate::api::services::read;
 use crate::pipelines::options::Servers;
 use crate::pipelines::source::Source;
-use crate::results::{Chains, declared_results};
 
 const POSITION_IN_USE: Code = Code::new(5047);
 const TARGET_IN_USE: Code = Code::new(5052);
@@ -27,23 +25,7 @@ pub(super) fn check(state: &State, draft: &Draft) -> Answer<Vec<String>> {
 
     let mut warnings = targets(&others, old, draft);
     warnings.extend(check_description(state, &draft.header.description)?);
-    if let Some(old) = old {
-        warnings.extend(removed_results(state, old, draft)?);
-    }
     Ok(warnings)
-}
-
-fn removed_results(state: &State, old: &Deployed, draft: &Draft) -> Answer<Vec<String>> {
-    let name = &draft.name;
-    let new = read::topology(&draft.header.description)?;
-    let kept = Vec::from_iter(new.components.iter().filter_map(|it| it.config.get(RESULT.key())?["name"].as_str()));
-
-    let readers = Chains::of(state).readers(name.as_str()).join(", ");
-    let readers =
-        if readers.is_empty() { readers } else { format!("; these pipelines read results of {name}: {readers}") };
-
-    let removed = declared_results(old).into_iter().filter(|result| !kept.contains(&result.as_str()));
-    Ok(removed.map(|result| format!("clients can no longer read the result {name}.{result}{readers}")).collect())
 }
 
 fn targets(others: &[&Deployed], old: Option<&Deployed>, draft: &Draft) -> Vec<String> {

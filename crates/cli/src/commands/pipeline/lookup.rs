@@ -1,14 +1,16 @@
 //! Finds the scripts and other files that a pipeline names: in the current folder, or else beside the pipeline.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use squall_pipeline::{Attachment, Pipeline};
 
 use crate::error::CliError;
 
 /// A checked pipeline with its files.
-pub(super) struct Found {
+pub struct Found {
+    /// The folder in which the files were found. It is empty for the current one.
+    pub folder: PathBuf,
     pub pipeline: Pipeline,
     /// The files to send, by name. Their paths include the folder in which they were found.
     pub files: BTreeMap<String, Attachment>,
@@ -27,7 +29,7 @@ impl Found {
                 *path = folder.join(&path);
             }
         }
-        Ok(Self { pipeline, files })
+        Ok(Self { folder: folder.to_owned(), pipeline, files })
     }
 
     /// Counts the files that exist. A missing table, or a missing argument of a command, does not fail the check.
@@ -57,7 +59,7 @@ pub(super) fn find(path: &Path, parse: impl Fn() -> Result<Pipeline, CliError>) 
 /// Runs `work` with `folder` as the current folder, against which components resolve the paths of their files.
 ///
 /// That folder belongs to the whole process. The command has a single thread for tasks, so none of them runs meanwhile.
-fn within<T>(folder: &Path, work: impl FnOnce() -> Result<T, CliError>) -> Result<T, CliError> {
+pub(super) fn within<T>(folder: &Path, work: impl FnOnce() -> Result<T, CliError>) -> Result<T, CliError> {
     if folder.as_os_str().is_empty() {
         return work();
     }
