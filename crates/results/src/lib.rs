@@ -7,6 +7,7 @@
 //! Invariants: an answer reads one checkpoint of each pipeline; within one history, the checkpoint that is served never
 //! goes back; the server keeps nothing durable.
 
+mod attempts;
 mod budget;
 mod catalog;
 mod error;

@@ -9,11 +9,11 @@ use squall_types::result::{Layout, Position, Scope};
 use squall_types::{Column, DataType, Value};
 use tokio::sync::Semaphore;
 
+use crate::attempts::Attempts;
 use crate::catalog::{Found, View, parse_position};
 use crate::error::{Error, Kind, Result, suggest};
 use crate::json::{self, Objects};
 use crate::shared::Shared;
-use crate::sources::Attempts;
 use crate::table::{Scan, Table, take_row};
 
 const DEFAULT_ROWS: usize = 1_000;

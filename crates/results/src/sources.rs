@@ -18,7 +18,6 @@ use squall_types::result::Position;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
-use crate::catalog::Catalog;
 use crate::error::{Error, Kind, Result};
 use crate::feed::Feed;
 use crate::limits::Usage;
@@ -28,16 +27,13 @@ use crate::table::{SegmentSlot, Table, layout_of};
 const KEEP_FOR: Duration = Duration::from_secs(60);
 /// The most segments that are downloaded at once, so that the loaders keep most of the bandwidth.
 const MAX_DOWNLOADS: usize = 2;
-/// The most checkpoints that one request tries, and its wait for the next one.
-const MAX_ATTEMPTS: usize = 5;
-const NEXT_CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
 
 /// A keyed source in one checkpoint.
 pub(crate) struct SourceTable {
     /// Has the columns and the size of the table, but none of its rows.
     pub outline: Arc<Table>,
     pub pipeline: String,
-    position: Position,
+    pub position: Position,
     manifest: Arc<Manifest>,
     runs: OnceCell<RunList>,
 }
@@ -68,7 +64,7 @@ impl SourceTable {
         })
     }
 
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}.{}", self.pipeline, self.outline.entry.name)
     }
 
@@ -99,26 +95,6 @@ pub(crate) enum LoadError {
     /// The server holds no checkpoint, so the pipeline may have deleted a file of this one.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// Decides whether a request starts again with a newer checkpoint.
-#[derive(Default)]
-pub(crate) struct Attempts(usize);
-
-impl Attempts {
-    /// Waits until the server has a newer checkpoint than that of `source`. Fails if another attempt is of no use.
-    pub async fn wait_for_next(&mut self, catalog: &Catalog, source: &SourceTable, error: LoadError) -> Result<()> {
-        let error = match error {
-            LoadError::Refused(error) => return Err(error),
-            LoadError::Store(error) => error,
-        };
-
-        self.0 += 1;
-        if self.0 < MAX_ATTEMPTS && catalog.moves_on(&source.pipeline, source.position, NEXT_CHECKPOINT_WAIT).await {
-            return Ok(());
-        }
-        Err(Error::failed(format!("it cannot load the rows of `{}`: {error}", source.name())))
-    }
 }
 
 struct Cached {

@@ -15,9 +15,10 @@ use super::frames::Goal;
 use super::names::{Inputs, Source};
 use super::outbox::{Deadline, Page};
 use super::statement::Query;
+use crate::attempts::Attempts;
 use crate::error::{Error, Kind, Result};
 use crate::shared::Shared;
-use crate::sources::{Attempts, LoadError, SourceTable};
+use crate::sources::{LoadError, SourceTable};
 use crate::table::{Scan, Table, take_row};
 
 /// A lookup reads up to this many rows on the thread of its connection.
