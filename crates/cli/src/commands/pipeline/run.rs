@@ -154,12 +154,15 @@ pub(super) fn run_once(
     let review = super::resume::continue_from(args.state.as_deref(), &args.from, &args.edit, &mut topology)?;
     let program = topology.build().map_err(PipelineError::Topology)?;
     args.from.check(program.topology(), review.as_ref())?;
+
+    // The dashboard must have the results before it prints its address.
+    let temporary = if serves_results { servers.show_results(&pipeline, args, output)? } else { None };
     if let Some((ui, session)) = ui.zip(session) {
         let first = session.inputs().into_iter().find(|input| input.kind == "source");
         ui.set_queries(session, &first.map_or_default(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)));
         ui.set_topology(&program, guarantees(&outline, args.state.is_some()));
     }
-    let temporary = if serves_results { servers.show_results(&pipeline, args, output)? } else { None };
+
     if output != Output::Json {
         outline.warnings.iter().for_each(|warning| write_stderr(&format!("warning: {warning}\n")));
         review.iter().flat_map(Review::notes).for_each(|note| write_stderr(&format!("note: {note}\n")));

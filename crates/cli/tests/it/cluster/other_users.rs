@@ -177,7 +177,7 @@ fn a_local_run_admits_another_user_only_with_its_token() {
         let mut stderr = BufReader::new(run.0.stderr.take().unwrap()).lines().map(Result::unwrap);
         let printed = stderr.by_ref().take(paths.len()).collect::<Vec<_>>().join(" ");
         let url = printed.split(' ').find(|word| word.starts_with("http://")).unwrap();
-        let port = printed.split_once(" -p ").unwrap().1.split(',').next().unwrap();
+        let port = printed.split_once(" -p ").unwrap().1.split([',', ' ']).next().unwrap();
 
         let other = api_as_nobody(url);
         for path in paths {
