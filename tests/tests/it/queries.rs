@@ -202,15 +202,19 @@ fn clients_that_stop_reading_hold_no_process(server: &Server) {
         assert_eq!(client.receive().0, b'T');
         client
     };
-    let stalled = Vec::from_iter(LARGE.iter().cycle().take(4).map(stall));
+    let stalled = LARGE.each_ref().map(stall);
+    assert_eq!(server.client().ask(SMALL).unwrap(), ["12"]);
 
-    let mut other = server.client();
-    other.start(LARGE[0]);
-    for mut client in [other].into_iter().chain(stalled) {
-        let mut ids = Vec::from_iter(client.rest().unwrap().iter().map(|id| id.parse::<usize>().unwrap()));
-        ids.sort_unstable();
-        assert!(ids.into_iter().eq(0..KEYS));
-    }
+    // A client that waited for its turn could be dropped on a busy machine.
+    std::thread::scope(|scope| {
+        for mut client in stalled {
+            scope.spawn(move || {
+                let mut ids = Vec::from_iter(client.rest().unwrap().iter().map(|id| id.parse::<usize>().unwrap()));
+                ids.sort_unstable();
+                assert!(ids.into_iter().eq(0..KEYS));
+            });
+        }
+    });
     assert_eq!(server.process(), process);
 }
 

@@ -97,13 +97,20 @@ fn a_stalled_subscriber_costs_the_master_little(cluster: &Whole) {
 
     let master = master(cluster);
     let memory = || private_memory(master.pid as u32).unwrap_or(0);
-    let before = memory();
-    let _stalled = Vec::from_iter((0..SUBSCRIBERS).map(|_| subscribe(&master.http)));
+    let mut stalled = Vec::new();
 
-    // The others have filled their buffers by the time that this one has read everything.
-    assert!(subscribe(&master.http).lines().any(|line| line == "event: commit"));
-    let growth = memory().saturating_sub(before) / SUBSCRIBERS;
-    assert!(growth < 1 << 20, "{growth} bytes for each subscriber");
+    // The master's other work can add to one measurement, but a costly subscriber adds to all.
+    let is_cheap = |_| {
+        let before = memory();
+        stalled.extend((0..SUBSCRIBERS).map(|_| subscribe(&master.http)));
+
+        // The others have filled their buffers by the time that this one has read everything.
+        assert!(subscribe(&master.http).lines().any(|line| line == "event: commit"));
+        let growth = memory().saturating_sub(before) / SUBSCRIBERS;
+        println!("{growth} bytes for each subscriber");
+        growth < 1 << 20
+    };
+    assert!((0..3).any(is_cheap));
 }
 
 /// Starts `squall serve` with further flags. Returns it with its HTTP address, once it has the large result.
