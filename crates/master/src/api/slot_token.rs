@@ -71,3 +71,35 @@ impl Grant {
         Some(Caller::ResultReader { name, results })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{History, slot, topology, worker};
+
+    #[test]
+    fn a_slot_reads_only_the_results_that_its_pipeline_follows() {
+        let mut history = History::new(1);
+        history.registers("w1", 1, "w1:7410");
+        history.registers("w2", 1, "w2:7410");
+        history.submits_edited("report", None, &[], |it| {
+            let read = json!({ "pipeline": "shop", "result": "totals", "columns": [], "key": [] });
+            it["components"][0]["config"][contract::READS.key()] = json!([read]);
+        });
+        history.submits("plain", None);
+        history.assigns("report", &[slot("w1", 0)]);
+        history.assigns("plain", &[slot("w1", 1)]);
+
+        let results = |name: &str, on: &str, age: u64| {
+            let store_id = history.state.topology(&topology(name)).unwrap().store_id().wrapping_sub(age);
+            let caller = Grant { topology: topology(name), worker: worker(on), store_id }.caller(&history.state)?;
+            Some(caller.results().unwrap().to_vec())
+        };
+        assert_eq!(results("report", "w1", 0).unwrap(), ["shop.totals"]);
+        assert_eq!(results("report", "w2", 0), None);
+        assert_eq!(results("report", "w1", 1), None);
+        assert_eq!(results("plain", "w1", 0), None);
+    }
+}
