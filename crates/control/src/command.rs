@@ -174,6 +174,19 @@ pub enum Command {
     Registry(Box<RegistryCommand>),
     /// Like [`SwapCell`](Self::SwapCell), for a topology without a slot. Proposed by the leader for an operator.
     ReplaceCell(Box<ReplaceCell>),
+    /// Gives other slots to a new version that is rebuilding beside the old one. Proposed by the leader.
+    MoveShadow(Box<MoveShadow>),
+}
+
+/// The arguments of [`Command::MoveShadow`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveShadow {
+    /// The topology.
+    pub name: TopologyName,
+    /// The revision of the upgrade's previous step.
+    pub since: Revision,
+    /// The next assignment of the new version.
+    pub assignment: Assignment,
 }
 
 impl From<RegistryCommand> for Command {

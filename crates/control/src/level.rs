@@ -15,12 +15,14 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(13);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(14);
 
     /// The level of the previous release. A leader changes nothing in a cluster below it, so only `apply` knows the
     /// earlier levels, which it needs for stored logs.
     pub const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel::new(12);
 
+    /// The first level at which a new version can rebuild its results beside the running one.
+    pub const SHADOWS: FeatureLevel = FeatureLevel::new(14);
     /// The first level at which an operator can change the cells of a topology that has no slot.
     pub const CELLS_WITHOUT_SLOTS: FeatureLevel = FeatureLevel::new(13);
 
@@ -139,6 +141,7 @@ impl Command {
             Self::Audit(Audit::Healing { .. } | Audit::HealingFailed { .. }) => Supported::HEALING,
             Self::SwapCell(_) => Supported::CELLS,
             Self::ReplaceCell(_) => Supported::CELLS_WITHOUT_SLOTS,
+            Self::MoveShadow(_) => Supported::SHADOWS,
         }
     }
 }

@@ -38,9 +38,9 @@ pub use assignment::{Assignment, Unplaced};
 pub use author::Author;
 pub use codec::{DecodeError, MAX_COMMAND_BYTES, MAX_STATE_BYTES};
 pub use command::{
-    Advance, Assign, Audit, Autoscale, Capacity, CellScope, Command, Envelope, LivenessChange, NewToken, Options,
-    Rebalance, RecoveryKind, Registration, ReplaceCell, RollbackReason, Scale, Submit, SwapCell, Target, Upgrade,
-    UpgradeStep, WorkerRecord,
+    Advance, Assign, Audit, Autoscale, Capacity, CellScope, Command, Envelope, LivenessChange, MoveShadow, NewToken,
+    Options, Rebalance, RecoveryKind, Registration, ReplaceCell, RollbackReason, Scale, Submit, SwapCell, Target,
+    Upgrade, UpgradeStep, WorkerRecord,
 };
 pub use event::{Event, EventKind, Subject};
 pub use level::Supported;

@@ -33,6 +33,8 @@ pub(crate) struct PipelineRequest {
     since_ms: Option<u64>,
     /// Sinks that get a complete result delete the other keys of their targets.
     delete_stale: bool,
+    /// Keeps the results so far, and applies the edit only to later rows.
+    from_now_on: bool,
     /// Accepts a start with empty state, even if that overwrites totals or loses keyed state.
     start_empty: bool,
     /// The version that was edited. It supplies masked secrets, and the parts that this request leaves out.
@@ -67,6 +69,7 @@ impl From<PipelineRequest> for v1::PipelineRequest {
             reset: it.reset,
             rebuild: it.rebuild.then_some(v1::Rebuild { since_ms: it.since_ms }),
             delete_stale: it.delete_stale,
+            from_now_on: it.from_now_on,
             start_empty: it.start_empty,
             ignore_failures: false,
             based_on: it.based_on.map(|base| v1::GetPipelineRequest { name: base.name, version: base.version }),

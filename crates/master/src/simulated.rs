@@ -45,6 +45,7 @@ impl SlotEvidence {
             roots: self.stats.roots(now),
             components: self.stats.components(now),
             checkpoints: self.stats.checkpoints(now),
+            shadows: self.stats.shadows(now),
             progress: self.stats.progress(now),
             ..View::default()
         };

@@ -300,6 +300,9 @@ pub(crate) struct SinkKeys {
     #[serde(default)]
     #[expect(dead_code, reason = "it is read from the document, with the target")]
     pub shared_target: bool,
+    /// The size of the rows that each task keeps while its [target is down](checkpoints.md#a-target-that-is-down), so that the other
+    /// outputs go on. The default is `"256MiB"`, and `"0B"` makes them wait.
+    pub backlog: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]

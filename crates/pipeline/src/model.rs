@@ -64,6 +64,8 @@ pub struct Pipeline {
     pub(crate) findings: crate::choices::Findings,
     /// The warnings about the whole file, such as those from the translation of a script.
     pub(crate) file_warnings: Vec<String>,
+    /// The sinks that get a column for deletions, because a rebuild may delete their keys.
+    pub(crate) deleting_sinks: BTreeSet<String>,
 }
 
 /// The arguments from which a pipeline was parsed.
@@ -110,7 +112,7 @@ pub(crate) enum Kind {
     Source { connector: Arc<dyn AnySource>, keys: SpoutKeys },
     Query { query: Box<Query>, tables: Vec<String>, keys: SqlKeys },
     Operator(Box<Operators>),
-    Sink { connector: Arc<dyn AnySink>, shared: bool, reading: Option<Reading> },
+    Sink { connector: Arc<dyn AnySink>, shared: bool, backlog: Option<u64>, reading: Option<Reading> },
     View(Box<squall::View>),
     Result(Box<DeclaredResult>),
 }

@@ -495,9 +495,38 @@ pub struct SlotStats {
     /// Set by the slot that coordinates the topology's checkpoints.
     #[prost(message, optional, tag = "30")]
     pub checkpoints: ::core::option::Option<CheckpointStats>,
+    /// Set by the slot that coordinates the replay of a new version, while the old one still runs.
+    #[prost(message, optional, tag = "31")]
+    pub shadow: ::core::option::Option<ShadowStats>,
+}
+/// The progress of a rebuild beside the running version, as of the rebuild's latest checkpoint.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShadowStats {
+    /// The records and stored rows that it has read since its coordinator started.
+    #[prost(uint64, tag = "1")]
+    pub read: u64,
+    /// The number that it has yet to read, as far as it knows.
+    #[prost(uint64, tag = "2")]
+    pub left: u64,
+    /// The rows that sinks would write at the switch.
+    #[prost(uint64, tag = "3")]
+    pub writes: u64,
+    /// The keys that they would delete.
+    #[prost(uint64, tag = "4")]
+    pub deletions: u64,
+    /// The number of times that it has reached a checkpoint of the running version. The counts above are final after the
+    /// first.
+    #[prost(uint32, tag = "5")]
+    pub rounds: u32,
+    /// True if the input arrives as fast as the rebuild reads it.
+    #[prost(bool, tag = "6")]
+    pub cannot_catch_up: bool,
+    /// The reason why it makes no progress, or empty.
+    #[prost(string, tag = "7")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// The checkpoints of a topology, as its coordinator sees them.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckpointStats {
     /// Number of the latest committed checkpoint, or 0 if none is known. The next four fields describe it.
     #[prost(uint64, tag = "1")]
@@ -552,6 +581,9 @@ pub struct CheckpointStats {
     /// Replaces `last_error` for callers that may not see rows. Empty if the program is of release 0.5.
     #[prost(string, tag = "18")]
     pub public_error: ::prost::alloc::string::String,
+    /// The records or stored rows that a rebuild would read, by the ID of their source. Sources that do not know are absent.
+    #[prost(map = "string, uint64", tag = "19")]
+    pub history: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
 }
 /// The metrics of one component's tasks in one slot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -903,6 +935,9 @@ pub struct SubmitOptions {
     /// with SQ5045, and an update `in_place` that would lose keyed state with SQ5050.
     #[prost(bool, tag = "13")]
     pub start_empty: bool,
+    /// With `update`: keeps a pipeline's results so far, and applies the edit only to later rows.
+    #[prost(bool, tag = "14")]
+    pub from_now_on: bool,
 }
 /// The options of a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1166,6 +1201,9 @@ pub struct Beside {
     /// True after the switch until the new version has shown that it processes tuples as well as the old one.
     #[prost(bool, tag = "7")]
     pub on_trial: bool,
+    /// Set while the new version replays the history.
+    #[prost(message, optional, tag = "8")]
+    pub shadow: ::core::option::Option<ShadowStats>,
 }
 /// Nested message and enum types in `Beside`.
 pub mod beside {
@@ -3723,6 +3761,9 @@ pub struct PipelineRequest {
     /// Sinks that get a complete result delete the other keys of their targets. It applies once.
     #[prost(bool, tag = "13")]
     pub delete_stale: bool,
+    /// Keeps the results so far, and applies the edit only to later rows.
+    #[prost(bool, tag = "16")]
+    pub from_now_on: bool,
     /// Keeps the new version without a trial, even if it does not work.
     #[prost(bool, tag = "14")]
     pub ignore_failures: bool,

@@ -12,6 +12,7 @@ pub mod privacy;
 mod problem;
 mod reflection;
 pub mod rejected;
+mod shadow;
 pub mod slot;
 mod stats;
 

@@ -32,6 +32,8 @@ pub const PUBLIC_REJECTION_METRIC: &str = "squall.last_rejection_public";
 
 /// The gauge that holds the rows of a completed checkpoint that a sink has not committed yet.
 pub const STAGED_METRIC: &str = "staged_rows";
+/// The gauge of the tasks of a sink that keep their rows back, because their target is down.
+pub const DETACHED_METRIC: &str = "tasks_with_backlog";
 
 /// The topology setting that holds the guarantee of each sink, as `{"SINK": {"level": "…", "reasons": ["…"]}}`.
 pub const GUARANTEES_SETTING: &str = squall_types::topology::GUARANTEES_SETTING;

@@ -11,6 +11,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::disk::Disk;
 use crate::error::{DISK_FULL, StoredError};
+use crate::segment::SegmentInfo;
 use crate::workers::Workers;
 
 /// A segment up to this size always stays in memory, because a file would cost more.
@@ -113,6 +114,18 @@ impl Pool {
                 let _ = fs::remove_file(&path);
             }
         }
+    }
+
+    /// Gives a downloaded segment's file the name that it has in its checkpoint too, so that a later restore finds it.
+    pub fn link(&self, downloaded: &SegmentInfo, saved: &SegmentInfo) {
+        let Some((own, name)) = downloaded.file.as_ref().zip(saved.file.as_ref()) else { return };
+        if own == name || !is_valid_name(name) {
+            return;
+        }
+
+        // Without the link, the segment is downloaded again.
+        let _ = fs::remove_file(self.path(name));
+        let _ = fs::hard_link(self.path(own), self.path(name));
     }
 
     pub(crate) fn has_threads(&self) -> bool {
@@ -243,8 +256,7 @@ impl Pool {
     /// Opens a kept file. The name comes from a checkpoint, so it is checked first.
     pub(crate) fn open(&self, name: &str) -> Option<File> {
         raise_file_limit();
-        let is_valid = name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
-        self.options.keep_as.filter(|_| is_valid).and_then(|_| File::open(self.path(name)).ok())
+        self.options.keep_as.filter(|_| is_valid_name(name)).and_then(|_| File::open(self.path(name)).ok())
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -256,6 +268,10 @@ impl Pool {
         let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         if is_full { StoredError::new(DISK_FULL, cause) } else { StoredError::io(cause) }
     }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
 }
 
 /// Raises the process's soft limit of open files to the hard one. Each segment on disk keeps its file open, so many

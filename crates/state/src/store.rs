@@ -12,6 +12,7 @@ use crate::bulk::Inserts;
 use crate::cache::AnyCache;
 use crate::clock::TtlClock;
 use crate::error::{Result, StoredError};
+use crate::followed::Followed;
 use crate::gaps::Gaps;
 use crate::key::{Key, group_of, read_slice, write_key, write_slice};
 use crate::pool::Pool;
@@ -88,6 +89,7 @@ pub struct Store {
     prefetches_files: bool,
     /// Set once timers could not be read. Some may then have been missed, so the store can no longer be saved.
     pub(crate) failure: Option<StoredError>,
+    pub(crate) followed: Option<Box<Followed>>,
 }
 
 impl Store {
@@ -96,7 +98,21 @@ impl Store {
         let (tables, queues, key, value, usage, inserts, gaps, prefetches_files) = Default::default();
         let tree = Tree::new(pool, seed);
         let clock = TtlClock::default();
-        Self { tree, tables, queues, seed, clock, key, value, usage, inserts, gaps, prefetches_files, failure: None }
+        Self {
+            tree,
+            tables,
+            queues,
+            seed,
+            clock,
+            key,
+            value,
+            usage,
+            inserts,
+            gaps,
+            prefetches_files,
+            failure: None,
+            followed: None,
+        }
     }
 
     /// Returns `true` if a table has been opened.
@@ -108,6 +124,16 @@ impl Store {
     /// Returns `true` if no table has been opened, and no entry restored.
     pub fn is_blank(&self) -> bool {
         !self.is_used() && self.tree.is_blank()
+    }
+
+    /// Lets the task read the state of another version, or ends that.
+    pub fn follow(&mut self, followed: Option<Followed>) {
+        self.followed = followed.map(Box::new);
+    }
+
+    /// Returns the state that the task [follows](Self::follow).
+    pub fn followed(&mut self) -> Option<&mut Followed> {
+        self.followed.as_deref_mut()
     }
 
     /// Returns the pool that holds the store's segments.

@@ -23,7 +23,7 @@ use crate::tree::expiry::{Kind, written_ms};
 /// Every method fails if there is no current key group, a value cannot be encoded or decoded, or a file of the store
 /// cannot be read or written.
 pub struct ValueState<V> {
-    table: usize,
+    pub(crate) table: usize,
     compact: bool,
     value: PhantomData<fn() -> V>,
 }

@@ -445,6 +445,12 @@ codes! {
     REJECTED_STORE_FULL = Code::new(8048);
     /// A source has lost input, and no operator has accepted that.
     LOSS_NOT_ACCEPTED = Code::new(8049);
+    /// A rebuild is in progress.
+    REBUILDING = Code::new(9040);
+    /// A sink keeps rows back, because its target is down.
+    SINK_BACKLOG = Code::new(9042);
+    /// A rebuild would delete keys, although its edit rejects rows.
+    REBUILD_REJECTS_ROWS = Code::new(9043);
 }
 
 #[cfg(test)]

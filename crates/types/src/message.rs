@@ -116,6 +116,7 @@ const PUBLIC_ISSUES: &[Code] = &[
     codes::CLOCK_SKEW,
     codes::LATE_ROWS_DROPPED,
     codes::NO_METRICS,
+    codes::SINK_BACKLOG,
     codes::SLOT_OUT_OF_MEMORY,
     codes::SLOT_UNREACHED,
     // A slot's disk is full.

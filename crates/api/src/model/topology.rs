@@ -180,6 +180,35 @@ pub struct Upgrade {
     pub slots: Vec<SlotStatus>,
     /// The standby version's executors.
     pub executors: Vec<Executor>,
+    /// Set while the new version replays the history.
+    pub rebuild: Option<RebuildProgress>,
+}
+
+/// The progress of a rebuild beside the running version.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct RebuildProgress {
+    /// The records and stored rows that it has read.
+    pub read: u64,
+    /// The number that it has yet to read, as far as it knows.
+    pub left: u64,
+    /// The rows that sinks would write at the switch, once that is known.
+    pub writes: Option<u64>,
+    /// The keys that they would delete, once that is known.
+    pub deletions: Option<u64>,
+    /// Whether the input arrives as fast as the rebuild reads it.
+    pub cannot_catch_up: bool,
+}
+
+impl From<&v1::ShadowStats> for RebuildProgress {
+    fn from(it: &v1::ShadowStats) -> Self {
+        Self {
+            read: it.read,
+            left: it.left,
+            writes: (it.rounds > 0).then_some(it.writes),
+            deletions: (it.rounds > 0).then_some(it.deletions),
+            cannot_catch_up: it.cannot_catch_up,
+        }
+    }
 }
 
 impl From<&v1::Beside> for Upgrade {
@@ -189,6 +218,7 @@ impl From<&v1::Beside> for Upgrade {
             stage: it.stage().as_str_name().trim_start_matches("STAGE_").to_lowercase(),
             since: utc(it.since_ms),
             ends_at: optional_utc(it.ends_at_ms),
+            rebuild: it.shadow.as_ref().map(RebuildProgress::from),
             slots: all(&it.slots),
             executors: all(&it.executors),
         }

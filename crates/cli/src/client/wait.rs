@@ -17,8 +17,10 @@ use super::ids::now;
 use super::session::Session;
 use crate::error::CliError;
 use crate::output::topology_state;
+use crate::output::write_stderr;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// For this long after a submission, `--wait` does not give up because of failing processes, whose reports may predate
 /// the change.
@@ -94,6 +96,8 @@ pub async fn placed(
 /// Waits until a topology runs `version`, its sources and sinks have opened, and any rebuild has finished. Fails if it
 /// needs an operator.
 pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    replayed(session, args, name, version).await?;
+
     let began = Instant::now();
     let rebuilt = AtomicU64::new(0);
     let unproven = Mutex::new(Vec::new());
@@ -251,7 +255,40 @@ fn not_up(name: &str, topology: &v1::Topology) -> Option<Unmet> {
 
 /// Waits until an upgrade has switched to `version`.
 pub async fn upgraded(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    replayed(session, args, name, version).await?;
     wait_for_conditions(session, args, name, |topology| not_upgraded(name, topology, version)).await
+}
+
+/// With `--wait`, shows the progress of `version` while it rebuilds beside the running one. A history can be long, so the
+/// timeout counts only the time in which the rebuild comes no closer to its end.
+pub async fn replayed(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    let mut read = 0;
+    let mut advanced_at = Instant::now();
+    let mut shown_at = Instant::now();
+
+    while args.wait
+        && let Lookup::Exists(topology) = check(session, name).await?
+        && let Some(progress) = topology.beside.filter(|it| it.version == version).and_then(|it| it.shadow)
+    {
+        if std::mem::replace(&mut read, progress.read) != progress.read && !progress.cannot_catch_up {
+            advanced_at = Instant::now();
+        }
+
+        let what = format!("version {version} of {name} is rebuilding: {progress}");
+        if advanced_at.elapsed() >= args.patience(Duration::ZERO) {
+            let next = format!(
+                "the rebuild continues; follow it with `squall status`, or end it with `squall rollback {name}`"
+            );
+            return Err(CliError::NotYet { what, next });
+        }
+        if shown_at.elapsed() >= PROGRESS_INTERVAL {
+            shown_at = Instant::now();
+            write_stderr(&format!("{what}\n"));
+        }
+
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unmet> {
@@ -278,12 +315,14 @@ fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unm
             let undone = codes::UPGRADE_UNDONE.to_string();
             let why = topology.concerns.iter().rfind(|concern| concern.code == undone);
             let what = why.map_or_else(
-                || format!("the upgrade of {name} to version {version} was rolled back: version {is} is still running"),
+                || format!("the upgrade of {name} to version {version} was rolled back or replaced: version {is} is still running"),
                 |concern| concern.cause.clone(),
             );
             Some(Unmet {
                 what,
-                next: format!("run `squall events --about 'topology {name}'` for details"),
+                next: format!(
+                    "run `squall events --about 'topology {name}'` for details, and `squall logs {name}` for errors"
+                ),
                 achievable: false,
             })
         }
@@ -295,6 +334,7 @@ pub fn stage(beside: &v1::Beside, runs: u64) -> String {
     use v1::beside::Stage;
     let version = beside.version;
     match beside.stage() {
+        Stage::Prepare if let Some(progress) = &beside.shadow => format!("version {version} is rebuilding: {progress}"),
         Stage::Prepare => format!("version {version} is starting alongside the current version"),
         Stage::Drain => format!("draining in-flight rows before switching to version {version}"),
         Stage::Hand => format!("transferring keyed state to version {version}"),

@@ -221,6 +221,7 @@ impl TopologyArgs {
             reset: if self.update { self.edit.reset.clone() } else { Vec::new() },
             rebuild: self.edit.rebuild().filter(|_| self.update),
             delete_stale: self.update && self.edit.delete_stale,
+            from_now_on: self.edit.from_now_on,
             start_empty: self.empty_start.start_empty,
             keep_old_ms: self
                 .keep_old

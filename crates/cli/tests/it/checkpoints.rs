@@ -113,7 +113,7 @@ fn the_state_of_a_group_has_its_accumulators_and_its_result() {
              sink.out = {{ type = 'stdout', input = 'q' }}\n"
         );
         std::fs::write(project.path("sums.toml"), file).unwrap();
-        project.run("run sums.toml --state state", 0);
+        project.run("run sums.toml --state state --from-now-on", 0);
         project.json("state --state state q --for-key a")["tables"][0]["entries"][0].clone()
     };
     project.append("in.jsonl", "{\"k\":\"a\",\"n\":1,\"x\":0.5,\"d\":1}\n{\"k\":\"a\",\"n\":4,\"x\":2.5,\"d\":2}\n");

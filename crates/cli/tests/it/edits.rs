@@ -83,9 +83,9 @@ fn renames_keep_the_totals_and_a_reset_computes_them_again() {
     assert!(project.squall("state --state state sums --for-key a", LOG, 0).contains("11"));
 
     let doubled = LOG.replace("sum(cents)", "sum(cents * 2)");
-    let refusal = project.run(&doubled, "", 1);
+    let refusal = project.run(&doubled, "--from-now-on", 1);
     assert!(refusal.contains("SQ5044") && refusal.contains("--reset totals"), "{refusal}");
-    assert!(project.run(&renamed(&doubled), "", 1).contains("SQ2946"));
+    assert!(project.run(&renamed(&doubled), "--from-now-on", 1).contains("SQ2946"));
 
     project.run(&renamed(&doubled), "--reset orders", 0);
     assert_eq!(project.totals(), "a=22 b=40");
@@ -143,7 +143,7 @@ fn a_rebuild_computes_all_totals_again_and_repeats_no_archived_row() {
     project.run(&text, "", 0);
 
     let doubled = text.replace("sum(cents)", "sum(cents * 2)") + &ARCHIVE.replace("archive", "second");
-    assert!(project.run(&doubled, "", 1).contains("--rebuild"));
+    assert!(project.run(&doubled, "--from-now-on", 1).contains("--rebuild"));
 
     project.feed(&[r#"{"shop":"c","cents":5}"#]);
     project.run(&doubled, "--rebuild", 0);

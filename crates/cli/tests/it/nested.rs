@@ -166,7 +166,7 @@ fn a_new_member_is_refused_only_if_the_state_holds_its_record() {
         let folder = folder(&[("o.jsonl", ORDERS), ("old.toml", &old), ("new.toml", &new)]);
         folder.run("run old.toml --state state", 0);
 
-        let printed = folder.run("run new.toml --state state", i32::from(is_refused)).1;
+        let printed = folder.run("run new.toml --state state --from-now-on", i32::from(is_refused)).1;
         assert_eq!(printed.contains("another meaning"), is_refused, "{query}: {printed}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use squall_types::{Backoff, Code};
+use squall_types::{Backoff, Code, codes};
 
 use super::storage::ClaimError;
 use crate::store::StoreError;
@@ -39,6 +39,16 @@ pub enum CheckpointError {
     /// The store returned a permanent error.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A rebuild would delete keys whose rows its edit may have rejected.
+    #[error("`{rejecter}` rejects rows of the history after the edit, and `{sink}` would delete {keys} keys")]
+    DoubtfulDeletion {
+        /// The name of the source or bolt.
+        rejecter: String,
+        /// The name of the sink.
+        sink: String,
+        /// The number of keys.
+        keys: u64,
+    },
 }
 
 impl CheckpointError {
@@ -48,6 +58,7 @@ impl CheckpointError {
             Self::Failed(_) => ROLLED_BACK,
             Self::Superseded => SUPERSEDED,
             Self::Store(error) => error.code(),
+            Self::DoubtfulDeletion { .. } => codes::REBUILD_REJECTS_ROWS,
         }
     }
 
@@ -57,6 +68,7 @@ impl CheckpointError {
             Self::Failed(_) => "fix the reported error if it repeats; the topology restarts from its last checkpoint",
             Self::Superseded => "make sure that only one topology uses this checkpoint store",
             Self::Store(error) => error.next_step(),
+            Self::DoubtfulDeletion { .. } => "correct the edit, or set on_error = \"skip\" to leave those rows out",
         }
     }
 
@@ -67,7 +79,7 @@ impl CheckpointError {
 
     /// Returns `true` if a new generation would fail in the same way until an operator acts.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Self::Store(_))
+        matches!(self, Self::Store(_) | Self::DoubtfulDeletion { .. })
     }
 }
 

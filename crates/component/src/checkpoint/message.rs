@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::format::{CheckpointId, Lineage, Manifest, TaskEntry};
-use super::storage::Claim;
+use super::format::{CheckpointId, Lineage, Manifest, Section, TaskEntry};
+use super::storage::{Claim, HeadStart};
 
 /// Everything that a slot needs to take part in a generation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -13,27 +13,52 @@ pub struct Generation {
     pub lineage: Lineage,
     /// The generation's number.
     pub number: u64,
-    /// The checkpoint to restore. Without one, all state is empty.
+    /// The number of its first checkpoint.
+    pub first_checkpoint: u64,
+    /// The checkpoint to restore. Without one, all state is empty. In a shadow, it is the running version's, and is only read.
     pub manifest: Option<Manifest>,
     /// Whether sinks must repeat the commits of the restored checkpoint.
     pub repeats_commits: bool,
     /// The output that was kept while its sink was removed, with the number of the checkpoint that holds it. Sinks
     /// commit this output first.
     pub resumed: Vec<(u64, TaskEntry)>,
+    /// The work that a shadow has done for the generation's rebuild.
+    pub head_start: Option<HeadStart>,
+    /// Whether the generation is a round of a shadow.
+    pub is_shadow: bool,
 }
 
 impl Generation {
     /// Returns the generation that a claim has begun.
     pub fn of(claim: &Claim) -> Self {
-        let (lineage, manifest) = (claim.lineage(), claim.restored().cloned());
+        let lineage = claim.lineage();
+        let manifest = claim.restored().cloned();
         let is_own = manifest.as_ref().is_some_and(|manifest| manifest.id.lineage == lineage);
-        let (repeats_commits, resumed) = (is_own && !claim.is_at_rest(), claim.resumed().to_vec());
-        Self { lineage, number: claim.generation(), manifest, repeats_commits, resumed }
+
+        Self {
+            lineage,
+            number: claim.generation(),
+            first_checkpoint: claim.next_id().number,
+            manifest,
+            repeats_commits: is_own && !claim.is_at_rest(),
+            resumed: claim.resumed().to_vec(),
+            head_start: claim.head_start().cloned(),
+            is_shadow: claim.round().is_some(),
+        }
     }
 
     /// Returns a generation that only tests whether a checkpoint can be restored. It must never be started.
     pub fn trial(manifest: Option<Manifest>) -> Self {
-        Self { lineage: Lineage::new(0), number: 0, manifest, repeats_commits: false, resumed: Vec::new() }
+        Self {
+            lineage: Lineage::new(0),
+            number: 0,
+            first_checkpoint: manifest.as_ref().map_or(0, |it| it.id.number) + 1,
+            manifest,
+            repeats_commits: false,
+            resumed: Vec::new(),
+            head_start: None,
+            is_shadow: false,
+        }
     }
 
     /// Returns `true` for the result of [`trial`](Self::trial).
@@ -90,6 +115,8 @@ pub enum Command {
     },
     /// The worst outage of any slot has changed. Needs no answer.
     Outage(Outage),
+    /// Tells whether a sink has yet to commit output from before the latest checkpoint. Needs no answer.
+    Owing(bool),
 }
 
 /// A message from a participant to the coordinator.
@@ -108,6 +135,8 @@ pub enum Report {
         /// Whether every source task has been assigned all its listed splits.
         all_assigned: bool,
     },
+    /// A shadow's slot has stored rejected records with the checkpoint that it is about to report.
+    Rejected(Section),
     /// The slot's sinks have committed this checkpoint.
     Committed(u64),
     /// The slot needs another checkpoint as soon as possible.

@@ -8,16 +8,17 @@ use parking_lot::{Mutex, MutexGuard};
 use squall_state::Sealed;
 use squall_types::rejected::Stamp;
 use squall_types::topology::Checked;
-use squall_types::topology::rebuild::Mode;
+use squall_types::topology::rebuild::{Difference, Mode};
 use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::format::{CheckpointId, Downloads, Part, TaskEntry};
+use super::format::{CheckpointId, Downloads, Part, Section, TaskEntry};
+use super::rebuild::list_reader;
 use super::{Command, Generation, Outage, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
 use crate::metrics::{Counter, UserMetrics};
-use crate::rejected::{Keeper, Resumption};
+use crate::rejected::{Keeper, Replayed, Resumption};
 use crate::store::Store;
 use crate::token::Notify;
 
@@ -42,6 +43,8 @@ pub struct Progress {
     pub outage: Outage,
     /// The time at which `outage` last changed.
     pub outage_since: Option<Instant>,
+    /// The value of the latest [`Command::Owing`].
+    pub is_owing: bool,
 }
 
 /// A task's stored state at a barrier, which has yet to be uploaded.
@@ -303,16 +306,28 @@ impl Participant {
             generation: it.id.generation,
             checkpoint: it.id.number,
         });
-        let checkpoint = restored.map_or(0, |it| it.checkpoint);
+        let checkpoint = generation.first_checkpoint - 1;
         let own = Stamp { lineage: generation.lineage.get(), generation: generation.number, checkpoint };
 
+        // A sink that skips the unchanged rows still lacks those that it has refused.
         let reads_again = |component: &usize| {
-            let mode = generation.rebuild_part(topology, *component).map(|part| part.mode);
-            matches!(mode, Some(Mode::Replay | Mode::Compute | Mode::Rewrite))
+            generation.rebuild_part(topology, *component).is_some_and(|part| match part.mode {
+                Mode::Replay | Mode::Compute => true,
+                Mode::Rewrite => part.difference != Difference::ChangedRows,
+                Mode::Stored | Mode::Mute => false,
+            })
         };
         let is_rebuild = manifest.is_some_and(|it| it.precedes_rebuild(topology));
         let rebuilt = is_rebuild.then(|| (0..topology.components().len()).filter(reads_again).collect());
-        Resumption { own, restored, rebuilt }
+
+        let round = generation.head_start.as_ref().and_then(|it| it.manifest.shadow.as_deref());
+        let sections = round.map_or(&[][..], |round| &round.rejected);
+        let replayed = Replayed {
+            lists: sections.iter().map(|section| list_reader(self.store().clone(), section.clone())).collect(),
+            bytes: sections.iter().map(Section::bytes).sum(),
+            is_shadow: generation.is_shadow,
+        };
+        Resumption { own, restored, rebuilt, replayed: Some(replayed) }
     }
 
     /// Registers the slot's keeper. Every checkpoint and every commit waits for it.
@@ -340,6 +355,7 @@ impl Participant {
                 Command::Pause(paused) => progress.paused = paused,
                 Command::Reupload(checkpoint) => progress.reuses_from = checkpoint,
                 Command::Close { finished } => progress.closed = Some(finished),
+                Command::Owing(is_owing) => progress.is_owing = is_owing,
                 Command::Outage(outage) => {
                     progress.outage = outage;
                     progress.outage_since = Some(Instant::now());

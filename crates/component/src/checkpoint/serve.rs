@@ -1,19 +1,21 @@
 //! Runs a participant: passes commands to the lanes, transfers their files and combines their reports.
 
+use std::collections::BTreeMap;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use squall_types::{TaskId, codes};
+use squall_types::{KeyGroup, TaskId, codes};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::format::{Pack, Packer, Part, Places, RunWriter, TaskEntry};
+use super::format::{Pack, Packer, Part, Places, RunWriter, Section, SectionWriter, TaskEntry};
 use super::{Command, LaneReport, Outage, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
-use crate::metrics::UserMetricsExt as _;
+use crate::metrics::UserMetricsExt;
 use crate::rejected::Keeper;
 use crate::store::{Store, StoreError};
 
@@ -45,6 +47,8 @@ enum Upload {
     Runs(Box<SealedTask>),
     /// The slot's rejected records.
     Rejected(Keeper),
+    /// The rejected records of a shadow's slot, up to the checkpoint with this number.
+    Replayed(Keeper, u64),
     /// Applies the rejected records of the checkpoint with this number, which has committed.
     RejectedCommit(Keeper, u64),
 }
@@ -55,6 +59,7 @@ enum Uploaded {
     /// An entry that identifies the task, and has its runs.
     Runs(Box<TaskEntry>),
     Rejected,
+    Replayed(Section),
 }
 
 /// The transient errors of uploads.
@@ -89,6 +94,9 @@ struct Server {
     outage: Outage,
     /// The value of `pending` when the slot last looked for an outage.
     pending_before: Option<Command>,
+    /// The place of the output that each sink task has staged last with its checkpoint. Its lane does not
+    /// know where the upload has put it.
+    staged: BTreeMap<(String, u16), (u64, Section)>,
 }
 
 impl Participant {
@@ -107,6 +115,16 @@ impl Participant {
             () = download => {}
             () = self.relay(commands, lanes, reports) => {}
         }
+    }
+
+    /// Returns `true` if a component has a problem. A fatal one ends a shadow, because no operator can repair that.
+    fn has_problem(&self) -> bool {
+        let problems = Vec::from_iter(self.members().metrics.iter().filter_map(UserMetricsExt::report));
+
+        if let Some(fatal) = problems.iter().find(|it| it.fatal && self.generation().is_shadow) {
+            self.fail(fatal.cause.clone());
+        }
+        !problems.is_empty()
     }
 
     async fn relay(
@@ -136,7 +154,7 @@ impl Participant {
                     biased;
                     command = commands.recv() => {
                         let Some(command) = command else { return };
-                        if !matches!(command, Command::Start | Command::Pause(_) | Command::Reupload(_) | Command::Outage(_)) {
+                        if matches!(command, Command::Barrier { .. } | Command::Commit(_) | Command::Close { .. }) {
                             (server.pending, explain_at) = (Some(command), Instant::now() + EXPLAIN_EVERY);
                         }
                         if let (Command::Commit(checkpoint), Some(keeper)) = (command, self.keeper()) {
@@ -146,15 +164,7 @@ impl Participant {
                         None
                     }
                     Some(report) = lanes.recv() => server.receive(self, report),
-                    Some(uploaded) = uploads.next() => {
-                        match uploaded {
-                            Ok(Uploaded::Parts(places)) => server.saving.places.extend(places),
-                            Ok(Uploaded::Runs(entry)) => server.saving.runs.push(*entry),
-                            Ok(Uploaded::Rejected) => {}
-                            Err(error) => self.fail(format!("{}: {error}", error.code())),
-                        }
-                        None
-                    }
+                    Some(uploaded) = uploads.next() => server.record(self, uploaded),
                     Some(()) = OptionFuture::from(requested.map(sleep_until)) => {
                         let now = Instant::now();
                         server.requests.retain(|at| *at > now);
@@ -164,7 +174,7 @@ impl Participant {
                     }
                     () = sleep_until(inspect_at), if self.progress().running => {
                         inspect_at = Instant::now() + INSPECT_EVERY;
-                        server.inspect(self.members().metrics.iter().any(|it| it.report().is_some()))
+                        server.inspect(self.has_problem())
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
@@ -214,6 +224,20 @@ async fn upload(
             keeper.stage().await;
             Ok(Uploaded::Rejected)
         }
+        Upload::Replayed(keeper, checkpoint) => {
+            let Some(changes) = keeper.take_replayed(checkpoint)? else { return Ok(Uploaded::Rejected) };
+            let first_task = participant.members().lanes.iter().map(|lane| lane.head.1.get()).min().unwrap_or(0);
+
+            let mut writer =
+                SectionWriter::shared(participant.generation().id(checkpoint), &format!("rejected{first_task}"));
+            writer.push(KeyGroup::NONE, &changes);
+            let (mut section, parts) = writer.finish_in_files();
+
+            let mut packer = Packer::new(store, upload);
+            packer.push(parts).await?;
+            packer.finish().await?.apply(&mut section);
+            Ok(Uploaded::Replayed(section))
+        }
         Upload::RejectedCommit(keeper, checkpoint) => {
             keeper.commit(checkpoint).await;
             Ok(Uploaded::Rejected)
@@ -260,6 +284,18 @@ impl Server {
         (std::mem::replace(&mut self.outage, outage) != outage).then_some(Report::Outage(outage))
     }
 
+    /// Records a finished upload. Returns a report that must be passed on at once.
+    fn record(&mut self, participant: &Participant, uploaded: Result<Uploaded, StoreError>) -> Option<Report> {
+        match uploaded {
+            Ok(Uploaded::Parts(places)) => self.saving.places.extend(places),
+            Ok(Uploaded::Runs(entry)) => self.saving.runs.push(*entry),
+            Ok(Uploaded::Rejected) => {}
+            Ok(Uploaded::Replayed(section)) => return Some(Report::Rejected(section)),
+            Err(error) => participant.fail(format!("{}: {error}", error.code())),
+        }
+        None
+    }
+
     /// Records a lane's report. Returns a report that must be passed on at once.
     fn receive(&mut self, participant: &Participant, report: LaneReport) -> Option<Report> {
         match report {
@@ -271,7 +307,13 @@ impl Server {
                 self.saving.pause_ns = self.saving.pause_ns.max(pause_ns);
                 self.saving.unassigned |= !all_assigned;
                 if self.saving.lanes == participant.members().lanes.len() {
-                    self.uploads.extend(participant.keeper().cloned().map(Upload::Rejected));
+                    let saved = participant.members().lanes.iter().map(|lane| lane.saved.load(Ordering::Acquire)).max();
+                    self.uploads.extend(participant.keeper().cloned().map(|keeper| {
+                        match participant.generation().is_shadow {
+                            true => Upload::Replayed(keeper, saved.unwrap_or(0)),
+                            false => Upload::Rejected(keeper),
+                        }
+                    }));
                 }
             }
             LaneReport::Committed(task) | LaneReport::Closed(task) => _ = self.sinks.insert(task),
@@ -304,6 +346,7 @@ impl Server {
                 let Saving { mut entries, runs, places, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
                 for entry in &mut entries {
                     entry.relocate(&places);
+                    self.locate_owed(checkpoint, entry);
                 }
                 for saved in runs {
                     let is_own = |it: &&mut TaskEntry| it.index == saved.index && it.component == saved.component;
@@ -321,6 +364,20 @@ impl Server {
         self.pending = None;
         self.sinks.clear();
         Some(report)
+    }
+
+    /// Records the place of a task's staged output, or fills it in if the task still owes that output.
+    fn locate_owed(&mut self, checkpoint: u64, entry: &mut TaskEntry) {
+        if !entry.staged.is_empty() {
+            self.staged.insert((entry.component.clone(), entry.index), (checkpoint, entry.staged.clone()));
+        }
+
+        for owed in &mut entry.owed {
+            let uploaded = self.staged.get(&(entry.component.clone(), owed.index));
+            if let Some((_, section)) = uploaded.filter(|(number, _)| *number == owed.checkpoint) {
+                owed.staged = section.clone();
+            }
+        }
     }
 
     /// Describes the reason why the pending command has no answer yet.

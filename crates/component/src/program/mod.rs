@@ -1,6 +1,7 @@
 //! Pairs a topology's description with the code of its components.
 
 mod inject;
+mod shadow;
 mod start_error;
 
 use std::collections::BTreeMap;
@@ -349,7 +350,12 @@ impl ProgramExt for Program {
         self
     }
 
-    fn with_participant(self, participant: Participant) -> Self {
+    fn with_participant(mut self, participant: Participant) -> Self {
+        if participant.generation().is_shadow {
+            for (component, code) in self.codes.iter_mut().enumerate() {
+                *code = shadow::code(participant.generation(), &self.topology, component, code);
+            }
+        }
         Self { participant: Some(participant), ..self }
     }
 

@@ -11,9 +11,10 @@ use squall_types::topology::Checked;
 use squall_types::{TaskId, Timestamp};
 use tokio::sync::watch;
 
+use super::Replayed;
 use super::offers::Queue;
 use crate::clock::Clock;
-use crate::store::{Store, StoreError};
+use crate::store::{MemoryStore, Store, StoreError};
 use crate::token::Notify;
 
 /// Sources pause while this many bytes wait in memory.
@@ -36,6 +37,8 @@ pub struct Resumption {
     pub restored: Option<Stamp>,
     /// The components that read all their input again, if the generation begins with a rebuild.
     pub rebuilt: Option<Vec<usize>>,
+    /// The records that the shadow of that rebuild has rejected.
+    pub replayed: Option<Replayed>,
 }
 
 /// The progress of the worker.
@@ -108,13 +111,18 @@ impl Keeper {
         // Two slots that drew the same number would still have to reject records in the same microsecond.
         let serial = getrandom::u64().unwrap_or_default();
 
+        // A shadow neither sees nor changes the records of the running version.
+        let shadow = resumption.as_ref().and_then(|it| it.replayed.as_ref()).filter(|it| it.is_shadow);
+        let stored_bytes = shadow.map_or(0, |it| it.bytes);
+        let store = if shadow.is_some() { Arc::new(MemoryStore::default()) } else { store };
+
         Some(Self(Arc::new(Inner {
             store,
             topology,
             settings,
             resumption,
             clock,
-            state: Mutex::new(State { serial, ..State::default() }),
+            state: Mutex::new(State { serial, stored_bytes, ..State::default() }),
             progress: watch::Sender::new(progress),
             work: tokio::sync::Notify::new(),
             added: AtomicU64::new(0),
@@ -181,7 +189,7 @@ impl Keeper {
 
     /// Returns `true` if the store stays on this machine, so that nobody can make room in it during the run.
     pub fn is_local(&self) -> bool {
-        self.0.store.is_local()
+        self.0.store.is_local() && !self.is_shadow()
     }
 
     /// Returns the error that keeps the records from being stored.

@@ -20,6 +20,7 @@ mod held_acks;
 mod keeper;
 mod log;
 mod offers;
+mod replayed;
 mod sink;
 mod task;
 mod worker;
@@ -29,6 +30,7 @@ pub use held_acks::HeldAcks;
 pub use keeper::{Keeper, Resumption, Ticket};
 pub use log::Log;
 pub use offers::Offers;
+pub use replayed::{ReadList, Replayed};
 pub use sink::{RefusedRow, ResentRows, RetriedRows, SinkKeeper};
 pub use task::TaskKeeper;
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use squall_engine::hash::key_hash;
 use squall_types::rejected::{Content, Edit, Entry, EntryId, Resend, Retry};
+use squall_types::topology::rebuild::DELETED;
 use squall_types::{Schema, Value};
 
 use super::task::positions;
@@ -222,10 +223,16 @@ impl SinkKeeper {
             Content::Row(row) => self.task.restore(row).map(|(values, _)| (usize::from(row.input), values)),
             Content::Derived | Content::Undecoded(_) | Content::Late => None,
         };
-        let Some((input, values)) = restored else {
+        let Some((input, mut values)) = restored else {
             offers.refuse(entry.id, CHANGED_INPUT);
             return None;
         };
+
+        // The lane adds this column itself, so the input's fields lack it.
+        if values.len() < self.schemas[input].fields().len() {
+            let is_deletion = |(name, value): &(String, Value)| name == DELETED && *value == Value::Bool(true);
+            values.push(Value::Bool(matches!(&entry.content, Content::Row(row) if row.values.iter().any(is_deletion))));
+        }
         let Some(keys) = &self.keys else { return Some((input, values, None)) };
 
         let hashes = Hashes { key: key_hash(&values, &keys[input]), row: row_hash(&values) };

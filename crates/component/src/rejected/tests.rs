@@ -130,7 +130,7 @@ async fn a_missing_file_counts_as_a_loss() {
 
 #[test]
 fn only_the_restored_checkpoint_commits_the_changes_of_earlier_generations() {
-    let resumption = Resumption { own: stamp(5, 9), restored: Some(stamp(3, 9)), rebuilt: None };
+    let resumption = Resumption { own: stamp(5, 9), restored: Some(stamp(3, 9)), rebuilt: None, replayed: None };
     for (staged, expected) in [
         (stamp(3, 9), Outcome::Committed),
         (stamp(3, 10), Outcome::Undone),

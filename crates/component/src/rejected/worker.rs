@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::keeper::{Keeper, Resumption, STAGE_BYTES};
 use super::log::{BACKOFF, Log, Operation};
+use super::replayed::read_changes;
 use crate::store::StoreError;
 
 /// The interval at which the index is read while it lists records, to learn of requests and of room.
@@ -138,6 +139,7 @@ impl Worker<'_> {
         }
         if let Some(resumption) = &keeper.0.resumption {
             self.replace(resumption);
+            self.adopt(resumption).await;
             // The first checkpoint has the rows that a repeated commit refuses.
             for (stored_name, _) in self.log.index().shelves.iter().filter(|(_, shelf)| shelf.is_writing) {
                 keeper.change(stored_name, usize::MAX, Edit::SetWriting(false));
@@ -147,6 +149,23 @@ impl Worker<'_> {
         self.publish_room();
         keeper.0.progress.send_modify(|progress| progress.is_loaded = true);
         keeper.wake_tasks();
+    }
+
+    /// Stages the records of a shadow with the generation's first checkpoint.
+    async fn adopt(&mut self, resumption: &Resumption) {
+        let Some(replayed) = resumption.replayed.as_ref().filter(|it| !it.is_shadow) else { return };
+        let stamp = Stamp { checkpoint: resumption.own.checkpoint + 1, ..resumption.own };
+
+        for list in &replayed.lists {
+            let mut failures = 0;
+            let changes = loop {
+                if let Some(changes) = self.keeper.check(read_changes(list, stamp).await, failures).await {
+                    break changes;
+                }
+                failures = failures.saturating_add(1);
+            };
+            self.update(Operation::Stage(stamp, &changes)).await;
+        }
     }
 
     /// Counts the entries of pages without a file as lost.
@@ -190,6 +209,10 @@ impl Worker<'_> {
     /// Stores the changes in memory, if any of them is due.
     async fn save(&mut self) {
         let keeper = self.keeper;
+        if keeper.is_shadow() {
+            return;
+        }
+
         if !keeper.has_checkpoints() && !keeper.is_saved(keeper.ticket()) {
             keeper.0.progress.send_modify(|progress| progress.is_awaited = true);
             if let Some(written_at) = self.written_at.filter(|_| !keeper.is_memory_full()) {
@@ -268,6 +291,10 @@ impl Worker<'_> {
     }
 
     fn publish_room(&self) {
+        if self.keeper.is_shadow() {
+            return;
+        }
+
         let was_full = self.keeper.is_store_full();
         {
             let mut state = self.keeper.0.state.lock();

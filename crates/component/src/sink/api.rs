@@ -8,6 +8,7 @@ use std::time::Duration;
 use squall_engine::state::StateValue;
 use squall_types::{ProblemKind, Schema, Value};
 
+use super::Coupling;
 use super::{CompleteResult, StagedOutputs, StagedParts, StagingArea};
 use crate::api::{BoltContext, Failure, Result};
 
@@ -45,6 +46,12 @@ pub trait Sink: Send + 'static {
     /// The default is zero, which keeps an idle topology from skipping checkpoints.
     fn commit_due_in(&self) -> Option<Duration> {
         Some(Duration::ZERO)
+    }
+
+    /// Returns the dependence of a transactional sink's commits on other tasks.
+    #[doc(hidden)]
+    fn coupling(&self) -> Coupling {
+        Coupling::Independent
     }
 
     /// Reads the task's settings. It runs on a shared core, so it must not do I/O.

@@ -9,20 +9,24 @@ mod complete;
 mod deferred;
 mod findings;
 mod machine;
+mod outbox;
 mod outputs;
 mod parts;
-mod rebuild;
+
 mod reconcile;
 mod restore;
 mod staging;
+mod standing;
 mod transactional;
 mod writer;
 
 pub use api::{BackgroundCommit, Batching, CommitId, Rejects, Rows, Sink, SinkError};
 pub use complete::{CompleteResult, ResultKeys};
 pub use deferred::{DEFER_SETTING, WRITE_AFTER_CHECKPOINT};
+pub use outbox::{Outbox, Page};
 pub use outputs::StagedOutputs;
 pub use parts::StagedParts;
 pub use staging::{StagingArea, StagingFuture};
+pub use standing::{Coupling, Standing};
 pub use transactional::SinkCheckpoints;
 pub use writer::{Chunk, DynSink, Link, Progress, SinkFactory, Writer};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use squall_engine::state::StateValue;
 
 use super::{CommitId, SinkError, StagedParts};
+use crate::checkpoint::format::Section;
 use crate::checkpoint::format::{Head, Manifest};
 use crate::checkpoint::retry;
 use crate::store::{Store, StoreError};
@@ -33,19 +34,28 @@ impl StagedOutputs {
             |error: StoreError| SinkError::retry(format!("cannot read checkpoint {number}: {}: {error}", error.code()));
 
         let head = retry!(Head::read(&*self.store)).map_err(unreadable)?;
-        let checkpoint = head.and_then(|(_, head)| {
-            let mut uncommitted = head.latest.into_iter().chain(head.kept.into_iter().map(|kept| kept.checkpoint));
-            uncommitted.find(|it| it.id.number == number && it.id.lineage.to_string() == id.lineage())
-        });
-        let checkpoint =
-            checkpoint.ok_or_else(|| SinkError::retry(format!("checkpoint {number} is not the latest")))?;
-        let manifest = retry!(Manifest::read(Arc::clone(&self.store), &checkpoint)).map_err(unreadable)?;
+        let replaced = || SinkError::retry(format!("checkpoint {number} is not the latest"));
+        let (_, head) = head.ok_or_else(replaced)?;
 
-        let tasks = sinks.iter().flat_map(|sink| manifest.tasks_of(sink));
-        let outputs = tasks.map(|task| {
-            let id = CommitId::new(id.lineage(), &task.component, task.index.into(), number);
-            (id, StagedParts::new(Arc::clone(&self.store), task.staged.clone()))
-        });
-        Ok(outputs.collect())
+        let kept = head.kept.iter().map(|kept| &kept.checkpoint).find(|it| it.id.number == number);
+        let checkpoint = kept.or(head.latest.as_ref()).filter(|it| it.id.lineage.to_string() == id.lineage());
+        let checkpoint = checkpoint.ok_or_else(replaced)?;
+        let manifest = retry!(Manifest::read(Arc::clone(&self.store), checkpoint)).map_err(unreadable)?;
+
+        let mut outputs = Vec::new();
+        let mut add = |component: &str, index: u16, staged: &Section| {
+            let id = CommitId::new(id.lineage(), component, index.into(), number);
+            outputs.push((id, StagedParts::new(Arc::clone(&self.store), staged.clone())));
+        };
+        for task in sinks.iter().flat_map(|sink| manifest.tasks_of(sink)) {
+            if manifest.id.number == number {
+                add(&task.component, task.index, &task.staged);
+            }
+            for owed in task.owed.iter().filter(|it| it.checkpoint == number) {
+                add(&task.component, owed.index, &owed.staged);
+            }
+        }
+
+        if outputs.is_empty() { Err(replaced()) } else { Ok(outputs) }
     }
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use squall_engine::state::encode_value;
 use squall_types::Value;
-use squall_types::topology::rebuild::{DELETE_STALE, SINK_OUTPUT, SinkOutput};
+use squall_types::topology::rebuild::{DELETE_STALE, Difference, SINK_OUTPUT, SinkOutput};
 use squall_types::topology::{Component, Kind};
 
 use super::findings::{self, Finding};
 use super::parts::PartWriter;
-use super::rebuild::size;
+use super::writer::size;
 use super::{Chunk, CompleteResult, SinkCheckpoints, SinkError};
 use crate::checkpoint::LaneReport;
 use crate::checkpoint::format::{self, Head, Manifest, Section, SectionWriter, TargetEntry};
@@ -58,7 +58,11 @@ impl Reconciler {
 
         // The windows before a shortened replay are meant to stay.
         let is_shortened = since_of(info).is_some();
-        let ends_rebuild = mode_of(info) == Some(Mode::Rewrite) && !(is_shortened && output.has_windows);
+        let is_whole = info
+            .rebuild
+            .as_ref()
+            .is_some_and(|it| it.mode == Mode::Rewrite && it.difference != Difference::ChangedRows);
+        let ends_rebuild = is_whole && !(is_shortened && output.has_windows);
         let is_recent = |before: u64| manifest.is_none_or(|it| it.topology_version <= before.saturating_add(1));
 
         let entry = TargetEntry {
@@ -73,7 +77,7 @@ impl Reconciler {
             health,
             output,
             entry,
-            next: manifest.map_or(1, |manifest| manifest.id.number + 1),
+            next: participant.generation().first_checkpoint,
             collects: false,
             has_saved: false,
             keys: Vec::new(),
@@ -153,7 +157,10 @@ impl Reconciler {
 
     /// Returns the task's entry for a checkpoint, unless it has nothing to save.
     pub async fn save(&mut self, checkpoint: u64) -> Result<Option<Box<TargetEntry>>, String> {
-        debug_assert_eq!(checkpoint, self.next, "the files of the keys are named after their checkpoint");
+        debug_assert!(
+            !self.collects || checkpoint == self.next,
+            "the files of the keys are named after their checkpoint"
+        );
         if !self.keys.is_empty() {
             self.upload().await?;
         }
@@ -249,6 +256,11 @@ impl Reconciler {
             self.checkpoints.participant.report(LaneReport::Request);
         }
         self.report();
+    }
+
+    /// Returns `true` if the task's next commit may need the keys in the latest checkpoint.
+    pub fn needs_manifest(&self) -> bool {
+        self.collects || self.has_saved
     }
 
     pub fn has_stale_keys(&self) -> bool {

@@ -50,7 +50,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Repeats the commits of the restored checkpoint. A task also takes over those of tasks that no longer exist.
+    /// Repeats the commits of the restored checkpoint.
     ///
     /// After a clean stop, the output is committed, and the sink only verifies it.
     pub(super) async fn repeat_commits<S: Sink>(
@@ -58,24 +58,15 @@ impl Driver {
         sink: &mut S,
         checkpoints: &SinkCheckpoints,
     ) -> Result<(), Stopped> {
-        let SinkCheckpoints { participant, info, .. } = checkpoints;
-        let generation = participant.generation();
-        // Commit only output of this lineage, because a savepoint's output belongs to another topology.
-        let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
-        let Some(manifest) = own else { return Ok(()) };
-        let resumed = generation.resumed.iter().filter(|(_, entry)| entry.component == info.stored_name());
-        let restored = manifest.tasks_of(info.stored_name()).iter();
-        let entries: Vec<_> = resumed
-            .map(|(number, entry)| (*number, entry, true))
-            .chain(restored.map(|entry| (manifest.id.number, entry, generation.repeats_commits)))
-            .filter(|(_, entry, _)| usize::from(entry.index) % info.tasks == info.index)
-            .collect();
-        for (number, entry, repeats) in entries {
+        let participant = &checkpoints.participant;
+        let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
+
+        for entry in checkpoints.restored_output() {
             let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
             let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
             let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
             let Some((group, bytes)) = record else { continue };
-            if !repeats {
+            if entry.is_committed {
                 // Skip output that cannot be decoded. After a clean stop, an update may have given the name to another
                 // type of sink.
                 if let Some(committed) = staging::decode_committed::<S::Staged>(&bytes) {
@@ -93,9 +84,9 @@ impl Driver {
                     Output::Whole(Arc::new(decoded))
                 }
             };
-            let id = checkpoints.commit_id(entry.index.into(), number);
+            let id = checkpoints.commit_id(entry.index.into(), entry.checkpoint);
             let span = commit_span(&id, true);
-            let is_first = entry.index == 0 && number == manifest.id.number;
+            let is_first = entry.index == 0 && entry.checkpoint == manifest.id.number;
             let result = self.reconciler.as_ref().filter(|_| is_first).and_then(|it| it.result_in(manifest));
             self.commit(sink, checkpoints, id, (&staged, Open::default()), result, &mut Open::default())
                 .instrument(span)

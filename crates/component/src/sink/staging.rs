@@ -171,15 +171,17 @@ impl Stager {
     }
 
     /// Deletes the files that precede a durable checkpoint of this generation. The next call repeats whatever fails.
-    pub async fn clean_up(&mut self, checkpoint: u64) {
-        let deleted = self.delete_before(checkpoint).await;
+    ///
+    /// While a sink `is_owing`, it may need the files of earlier generations.
+    pub async fn clean_up(&mut self, checkpoint: u64, is_owing: bool) {
+        let deleted = self.delete_before(checkpoint, is_owing).await;
         self.is_stuck = deleted.inspect_err(|error| self.warn(error)).is_err();
     }
 
-    async fn delete_before(&mut self, checkpoint: u64) -> std::io::Result<()> {
+    async fn delete_before(&mut self, checkpoint: u64, is_owing: bool) -> std::io::Result<()> {
         let Some(area) = &self.area else { return Ok(()) };
 
-        if self.must_list {
+        if self.must_list && !is_owing {
             for name in area.names().await? {
                 if self.generation_of(&name).is_some_and(|generation| generation < self.generation) {
                     area.delete(&name).await?;
@@ -271,14 +273,14 @@ mod tests {
         let mut successor = stager(&area, "out", 2);
         let latest = stage(&mut successor, 6).await;
 
-        zombie.clean_up(5).await;
+        zombie.clean_up(5, false).await;
         assert!(is_readable(&area, &restored).await && is_readable(&area, &latest).await);
 
-        successor.clean_up(6).await;
+        successor.clean_up(6, false).await;
         assert!(!is_readable(&area, &restored).await && !is_readable(&area, &orphan).await);
         assert!(is_readable(&area, &latest).await);
 
-        successor.clean_up(7).await;
+        successor.clean_up(7, false).await;
         assert!(!is_readable(&area, &latest).await && is_readable(&area, &foreign).await);
         assert!(decode_committed::<(String, u64)>(&latest) == Some(("\0".repeat(MIN_BYTES), 6)));
     }

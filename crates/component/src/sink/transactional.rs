@@ -3,9 +3,9 @@
 //! [`Machine`] makes the decisions. This module waits for its events and does the I/O.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use squall_types::topology::rebuild::{Difference, Mode, Part};
 use squall_types::topology::settings::{EARLY_COMMIT, STAGE_AT_DESTINATION};
 use squall_types::{KeyGroup, Schema};
 use tokio::time::{Instant, sleep_until};
@@ -17,7 +17,7 @@ use super::parts::{self, PartWriter};
 use super::staging::Stager;
 use super::writer::{Driver, Message, Open, Stopped, retry_call};
 use super::{Chunk, CommitId, CompleteResult, Sink, SinkError};
-use crate::checkpoint::format::{Section, SectionKind, SectionWriter};
+use crate::checkpoint::format::{OwedOutput, Section, SectionKind, SectionWriter, TaskEntry};
 use crate::checkpoint::{LaneReport, Participant};
 use crate::task::TaskInfo;
 
@@ -33,6 +33,54 @@ pub struct SinkCheckpoints {
 }
 
 impl SinkCheckpoints {
+    /// Returns the output of the restored checkpoint that the task must finish, oldest first. A task also takes over the
+    /// output of tasks that no longer exist.
+    pub fn restored_output(&self) -> Vec<OwedOutput> {
+        let generation = self.participant.generation();
+        let name = self.info.stored_name();
+        // A savepoint's output belongs to another topology.
+        let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
+        let Some(manifest) = own else { return Vec::new() };
+
+        let mut output = Vec::new();
+        let mut add = |checkpoint: u64, entry: &TaskEntry, is_committed: bool| {
+            output.extend_from_slice(&entry.owed);
+            output.push(OwedOutput { checkpoint, index: entry.index, staged: entry.staged.clone(), is_committed });
+        };
+        for (checkpoint, entry) in generation.resumed.iter().filter(|(_, entry)| entry.component == name) {
+            add(*checkpoint, entry, false);
+        }
+        for entry in manifest.tasks_of(name) {
+            add(manifest.id.number, entry, !generation.repeats_commits);
+        }
+
+        output.retain(|it| !it.staged.is_empty() && usize::from(it.index) % self.info.tasks == self.info.index);
+        output
+    }
+
+    /// Returns `true` if checkpoints may begin before the sink is open. They may not for a sink that is new or gets a whole
+    /// result, because its edit could then no longer be undone.
+    pub(super) fn can_start_late(&self) -> bool {
+        let generation = self.participant.generation();
+        let restored = generation.tasks_of(self.info.stored_name());
+        let has_keys = restored.iter().any(|task| task.target.as_ref().is_some_and(|it| it.keys.is_some()));
+        let is_adopted = generation.manifest.as_ref().is_some_and(|it| it.abandoned.is_some());
+
+        let continues = |part: &Part| part.mode == Mode::Mute || part.difference == Difference::ChangedRows;
+
+        !restored.is_empty()
+            && self.info.rebuild.as_ref().is_none_or(continues)
+            && generation.resumed.is_empty()
+            && !has_keys
+            && !is_adopted
+    }
+
+    /// Returns `true` if the sink was [independent](super::Coupling::Independent) at the restored checkpoint.
+    pub(super) fn was_independent(&self) -> bool {
+        let restored = self.participant.generation().tasks_of(self.info.stored_name());
+        restored.iter().all(|task| task.is_independent)
+    }
+
     pub(super) fn commit_id(&self, task_index: usize, checkpoint: u64) -> CommitId {
         let lineage = self.participant.generation().lineage.to_string();
         CommitId::new(&lineage, self.info.stored_name(), task_index, checkpoint)
@@ -178,7 +226,7 @@ impl Driver {
         let began = Instant::now();
         let announced = state.checkpoints.participant.progress().barrier;
         let bytes_before = state.open.bytes;
-        self.write_filtered(sink, chunk, &mut state.open).await?;
+        self.write(sink, chunk, &mut state.open).await?;
         self.publish(&mut state.open, began.elapsed());
 
         state.machine.on_rows(state.open.bytes - bytes_before, announced);
@@ -196,7 +244,8 @@ impl Driver {
         state: &mut Transactions<'_, S::Staged>,
         checkpoint: u64,
     ) -> Result<(), Stopped> {
-        self.end_result(sink, checkpoint, &mut state.open).await?;
+        self.save_keys(checkpoint).await?;
+        self.update_standing(sink);
         let staged = retry_call!(self, sink.stage());
         let earlier = state.parts.take();
         let (section, output) = state.checkpoints.save::<S>(checkpoint, staged, earlier, &mut state.stager).await?;
@@ -225,7 +274,7 @@ impl Driver {
         let span = commit_span(&id, false);
         let result = retry_call!(self, self.complete_result(checkpoint));
 
-        state.stager.clean_up(checkpoint).await;
+        state.stager.clean_up(checkpoint, participant.progress().is_owing).await;
         let commit = self.commit(sink, checkpoints, id, (&output, rows), result, &mut state.open);
         let has_rejected = commit.instrument(span).await?;
 
@@ -237,19 +286,14 @@ impl Driver {
 
         let due_in = sink.commit_due_in();
         state.machine.on_committed(Instant::now(), due_in);
-        participant.report(LaneReport::Committed(info.task));
-        Ok(())
-    }
 
-    /// Writes a chunk, unless the filter collects it.
-    async fn write_filtered<S: Sink>(&mut self, sink: &mut S, chunk: Chunk, open: &mut Open) -> Result<(), Stopped> {
-        if let Some(chunk) = self.filter.apply(chunk) {
-            return self.write(sink, chunk, open).await.map(drop);
+        self.update_standing(sink);
+        self.link.standing.set_committed(checkpoint);
+        self.link.lane.notify();
+        if self.link.standing.take_report(checkpoint) {
+            participant.report(LaneReport::Committed(info.task));
         }
-
-        open.chunks += 1;
-        let collected = self.filter.overflow(sink.batching().max_rows);
-        self.write_collected(sink, collected, open).await
+        Ok(())
     }
 
     /// Stages the rows so far as a part of a checkpoint's output.
@@ -270,28 +314,8 @@ impl Driver {
         parts.get_or_insert_with(create).push(record).await.map_err(unsaved)
     }
 
-    /// Writes rows that the filter has collected. The lane has already been told of their original chunks.
-    async fn write_collected<S: Sink>(
-        &mut self,
-        sink: &mut S,
-        chunks: Vec<Chunk>,
-        open: &mut Open,
-    ) -> Result<(), Stopped> {
-        for chunk in chunks {
-            self.write(sink, chunk, open).await?;
-            open.chunks -= 1;
-        }
-        Ok(())
-    }
-
-    /// Writes the rows that a rebuild has collected before a barrier, and saves the keys of a first result.
-    async fn end_result<S: Sink>(&mut self, sink: &mut S, checkpoint: u64, open: &mut Open) -> Result<(), Stopped> {
-        let collected = self.filter.end(sink.batching().max_rows);
-        if !collected.is_empty() {
-            self.write_collected(sink, collected, open).await?;
-            self.publish(open, Duration::ZERO);
-        }
-
+    /// Saves the keys of a first result.
+    async fn save_keys(&mut self, checkpoint: u64) -> Result<(), Stopped> {
         if let Some(reconciler) = &mut self.reconciler {
             let entry = reconciler.save(checkpoint).await.map_err(unsaved)?;
             self.link.progress().target = entry;

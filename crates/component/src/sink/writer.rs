@@ -13,9 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::deferred::Deferred;
-use super::rebuild::Filter;
 use super::reconcile::Reconciler;
-use super::{Batching, Rejects, Rows, Sink, SinkCheckpoints, SinkError, StagedOutputs};
+use super::{Batching, Coupling, Rejects, Rows, Sink, SinkCheckpoints, SinkError, StagedOutputs, Standing};
 use crate::api::{BoltContext, Boxed, Result};
 use crate::checkpoint::LaneReport;
 use crate::checkpoint::format::{Section, TargetEntry};
@@ -77,11 +76,16 @@ pub struct Chunk {
     /// The schema of the rows' stream.
     pub schema: Arc<Schema>,
     /// The values, row after row.
-    pub values: Vec<Value>,
+    pub values: Arc<Vec<Value>>,
     /// The number of rows.
     pub rows: usize,
     /// The memory that the rows take.
     pub bytes: usize,
+}
+
+/// Returns the memory that values take.
+pub(super) fn size(values: &[Value]) -> usize {
+    size_of_val(values) + values.iter().map(Value::payload_bytes).sum::<usize>()
 }
 
 /// An item in a writer's queue.
@@ -137,6 +141,8 @@ pub struct Link {
     pub retried: RetriedRows,
     /// The sum of all values of [`Progress::chunks`]. Only the writer uses it.
     pub published_chunks: AtomicU64,
+    /// The writer's state.
+    pub standing: Standing,
 }
 
 impl Link {
@@ -191,16 +197,9 @@ impl Writer {
         let (chunks, queue) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
         let (closing, cancel) = (CancellationToken::new(), CancellationToken::new());
-        let filter = link.checkpoints.as_ref().map_or_default(|it| Filter::of(&it.info));
-        let driver = Driver {
-            queue,
-            link: link.clone(),
-            closing: closing.clone(),
-            next: None,
-            failures: 0,
-            filter,
-            reconciler: None,
-        };
+
+        let driver =
+            Driver { queue, link: link.clone(), closing: closing.clone(), next: None, failures: 0, reconciler: None };
         let (cancelled, reports) = (cancel.clone(), link.clone());
         let task = async move {
             let mut run = AssertUnwindSafe(sink.run(driver)).catch_unwind();
@@ -300,8 +299,6 @@ pub struct Driver {
     pub(super) next: Option<Message>,
     /// The number of times that the current call has failed.
     failures: u32,
-    /// The treatment of the rows before the first barrier.
-    pub(super) filter: Filter,
     pub(super) reconciler: Option<Box<Reconciler>>,
 }
 
@@ -322,6 +319,12 @@ impl Driver {
     async fn run<S: Sink>(mut self, mut sink: S) -> Result<(), Stopped> {
         if let Some(checkpoints) = &self.link.checkpoints {
             sink.set_staged_outputs(StagedOutputs { store: checkpoints.participant.store().clone() });
+            self.reconciler = Reconciler::new(checkpoints, self.link.health.clone()).map(Box::new);
+            if checkpoints.can_start_late() {
+                // A sink may need its target to tell.
+                let coupling = if checkpoints.was_independent() { Coupling::Independent } else { sink.coupling() };
+                self.set_standing(&sink, coupling);
+            }
         }
 
         let closing = self.closing.clone();
@@ -336,10 +339,14 @@ impl Driver {
         }
         let link = self.link.clone();
         if let Some(checkpoints) = &link.checkpoints {
-            self.reconciler = Reconciler::new(checkpoints, link.health.clone()).map(Box::new);
             self.finish_abandoned(&mut sink, checkpoints).await?;
             self.repeat_commits(&mut sink, checkpoints).await?;
         }
+
+        self.update_standing(&sink);
+        link.standing.set_ready();
+        link.lane.notify();
+
         let Some(checkpoints) = link.checkpoints.as_ref().filter(|_| Sink::is_transactional(&sink)) else {
             self.write_batches(&mut sink).await?;
             return self.close(&mut sink).await;
@@ -351,18 +358,26 @@ impl Driver {
         Ok(())
     }
 
+    /// Tells the lane whether checkpoints may go on while the sink's next call fails.
+    pub(super) fn update_standing<S: Sink>(&self, sink: &S) {
+        self.set_standing(sink, sink.coupling());
+    }
+
+    fn set_standing<S: Sink>(&self, sink: &S, coupling: Coupling) {
+        let needs_manifest = self.reconciler.as_ref().is_some_and(|it| it.needs_manifest());
+        let can_wait = !Sink::is_transactional(sink) || coupling != Coupling::Joint && !needs_manifest;
+        self.link.standing.set_coupling(coupling);
+        self.link.standing.set_can_wait(can_wait);
+    }
+
     /// Writes and commits batches until the queue closes.
     async fn write_batches<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
         // The first rows are committed without waiting for more.
         let mut is_first = true;
         while let Some(message) = self.receive().await {
             match message {
-                Message::Rows(_) if matches!(self.filter, Filter::Mute) => {
-                    self.publish(&mut Open { chunks: 1, ..Open::default() }, Duration::ZERO);
-                }
                 Message::Rows(first) => self.write_batch(sink, first, std::mem::take(&mut is_first)).await?,
                 Message::Barrier(_) => {
-                    self.filter = Filter::Pass;
                     self.link.progress().staged = Some(Section::default());
                     self.link.lane.notify();
                 }
@@ -490,6 +505,7 @@ impl Driver {
             Ok(value) => {
                 if std::mem::take(&mut self.failures) > 0 {
                     self.link.progress().retrying = false;
+                    self.link.standing.set_unavailable(false);
                     self.link.health.clear();
                 }
                 Ok(Some(value))
@@ -500,6 +516,7 @@ impl Driver {
             }
             Err(error) => {
                 self.link.health.problem_of(error.kind().clone(), &error.to_string());
+                self.link.standing.set_unavailable(true);
                 self.back_off().await;
                 Ok(None)
             }
@@ -514,6 +531,7 @@ impl Driver {
         rejects: &Rejects,
     ) -> Result<bool, Stopped> {
         if result.as_ref().is_err_and(SinkError::is_stopped_at_row) {
+            self.link.standing.set_unavailable(false);
             self.link.health.clear();
             // This reports the row as fatal. The writer goes on, so that a repair of the target needs no restart.
             let _ = self.apply_rejects(schema, rejects, &mut Open::default());

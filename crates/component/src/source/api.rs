@@ -182,13 +182,23 @@ pub struct ReplayedSplit<P> {
     pub records: u64,
     /// Whether the source finishes the split at `end`. Otherwise the runtime counts its records.
     pub stops_itself: bool,
+    /// Whether the records before `start` have been replayed already. The source must then keep that start.
+    pub is_resumed: bool,
 }
 
 impl<P> ReplayedSplit<P> {
     /// Converts the positions.
     pub(super) fn map<Q>(self, convert: impl Fn(P) -> Q) -> ReplayedSplit<Q> {
-        let Self { id, start, end, beyond_end, records, stops_itself } = self;
-        ReplayedSplit { id, start: start.map(&convert), end: convert(end), beyond_end, records, stops_itself }
+        let Self { id, start, end, beyond_end, records, stops_itself, is_resumed } = self;
+        ReplayedSplit {
+            id,
+            start: start.map(&convert),
+            end: convert(end),
+            beyond_end,
+            records,
+            stops_itself,
+            is_resumed,
+        }
     }
 }
 

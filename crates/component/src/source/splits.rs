@@ -11,8 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::erased::{DynSource, Position};
+use super::limits::REPLAY_FAILED;
 use super::positions::{Progress, Saved};
-use super::replay::REPLAY_FAILED;
 use super::shared::Shared;
 use super::{Discovery, Split, SplitHandle};
 use crate::api::{Failure, SpoutContext, SpoutWaker};

@@ -7,7 +7,8 @@ use squall_engine::ledger::FailureKind;
 
 use super::SourceSettings;
 use super::erased::{DynSource, SourceFactory};
-use super::rebuild::Rebuild;
+use super::rebuild::{Rebuild, open_replay};
+use super::shadow::Shadow;
 use super::shared::Shared;
 use super::task::{RESTARTED, Task};
 use super::window::Root;
@@ -22,6 +23,8 @@ pub(crate) struct SourceSpout {
     task: Option<Task>,
     /// Set until the first barrier, if the generation begins with a rebuild.
     rebuild: Option<Box<Rebuild>>,
+    /// Set instead of `task` if the generation is a round of a shadow, and the source is replayed.
+    shadow: Option<Box<Shadow>>,
     make: SourceFactory,
     settings: SourceSettings,
     shared: Arc<Shared>,
@@ -29,7 +32,7 @@ pub(crate) struct SourceSpout {
 
 impl SourceSpout {
     pub fn new(make: SourceFactory, settings: SourceSettings, shared: Arc<Shared>) -> Self {
-        Self { source: Some(make()), task: None, rebuild: None, make, settings, shared }
+        Self { source: Some(make()), task: None, rebuild: None, shadow: None, make, settings, shared }
     }
 }
 
@@ -41,6 +44,13 @@ impl Spout for SourceSpout {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        if let Some(slice) = context.info.rebuild.as_ref().and_then(|part| part.slice)
+            && let Some(replay) = open_replay(&self.make, &self.settings, &self.shared, context)?
+        {
+            self.shadow = Some(Box::new(Shadow::new(replay, context.clock(), slice)));
+            return Ok(());
+        }
+
         let source = self.source.take().ok_or("the source is already open")?;
         let task = self.task.insert(Task::open(source, &self.settings, self.shared.clone(), context)?);
         if self.shared.restarted_with_unacked_rows.load(Relaxed) {
@@ -55,7 +65,7 @@ impl Spout for SourceSpout {
         Ok(match (&mut self.task, &mut self.rebuild) {
             (Some(task), None) => task.next(out),
             (Some(task), Some(rebuild)) => rebuild.next(task, out),
-            (None, _) => Next::Done,
+            (None, _) => self.shadow.as_mut().map_or(Next::Done, |shadow| shadow.next(out)),
         })
     }
 
@@ -88,6 +98,9 @@ impl Spout for SourceSpout {
 
     fn close(&mut self) {
         self.rebuild.iter_mut().for_each(|rebuild| rebuild.close());
+        if let Some(shadow) = &mut self.shadow {
+            shadow.replay.close();
+        }
         if let Some(task) = &mut self.task {
             task.closed = true;
             task.source.close();
@@ -117,6 +130,9 @@ impl Spout for SourceSpout {
     }
 
     fn rewindable(&mut self) -> Option<&mut dyn Rewindable> {
+        if self.shadow.is_some() {
+            return self.shadow.as_deref_mut().map(|shadow| shadow as &mut dyn Rewindable);
+        }
         if self.rebuild.is_some() {
             return Some(self);
         }

@@ -130,6 +130,7 @@ mod tests {
 
     fn remaining(splits: &[(Option<Position>, Position)]) -> Result<String, Obstacle> {
         let split = |(start, end): (Option<Position>, Position)| ReplayedSplit {
+            is_resumed: false,
             id: String::new(),
             start,
             end,

@@ -47,6 +47,9 @@ pub(crate) trait Publisher: Clone + Send + Sync + 'static {
     /// Returns the server's name for messages.
     fn server(&self) -> String;
 
+    /// Reads the task's settings.
+    fn prepare(&mut self, _context: &BoltContext<'_>) {}
+
     /// Connects the task with this index.
     fn connect(&self, task: usize) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
 
@@ -172,6 +175,7 @@ impl<P: Publisher> Sink for BrokerSink<P> {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
+        self.publisher.prepare(context);
         let watch = Watch::new(self.publisher.server(), context.health());
         let health = context.health();
         // Only a message shows whether the broker has a place for it, and lets this user write there.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use squall::{
     BoltContext, Column, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, StagedOutputs, StagedParts, Value,
 };
-use squall_component::sink::CompleteResult;
+use squall_component::sink::{CompleteResult, Coupling};
 use squall_types::topology::rebuild::SINK_OUTPUT;
 
 use super::commit::{Commit, Committed, Ending, POLL, Refusal, SPLIT_PATIENCE};
@@ -42,6 +42,11 @@ pub(crate) trait Database: Send + Sync + 'static {
 
     /// See [`Sink::set_staged_outputs`].
     fn set_staged_outputs(&mut self, _: StagedOutputs) {}
+
+    /// See [`Sink::coupling`]. `session` is `None` before the first connection.
+    fn coupling(&self, _session: Option<&Self::Session>) -> Coupling {
+        Coupling::Independent
+    }
 
     /// Describes a server that has not answered for [`SLOW`].
     fn slow(&self) -> Fault;
@@ -99,6 +104,8 @@ pub(crate) struct TableSink<D: Database> {
     /// The complete result that the current commit belongs to.
     complete: Option<CompleteResult>,
     identity: Option<String>,
+    /// The answer of the last session to [`Sink::coupling`].
+    coupling: Option<Coupling>,
 }
 
 impl<D: Database> TableSink<D> {
@@ -117,6 +124,7 @@ impl<D: Database> TableSink<D> {
             has_progress: AtomicBool::new(false),
             complete: None,
             identity: None,
+            coupling: None,
         }
     }
 
@@ -151,6 +159,7 @@ impl<D: Database> TableSink<D> {
         }
 
         let (session, committed) = result.map_err(|(Stop::Held(error) | Stop::Failed(error))| error)?;
+        self.coupling = Some(self.database.coupling(Some(&session)));
         self.session = Some(session);
         if committed.ending != Ending::RolledBack {
             self.suspects = committed.suspects;
@@ -282,6 +291,10 @@ impl<D: Database> Sink for TableSink<D> {
         self.database.set_staged_outputs(outputs);
     }
 
+    fn coupling(&self) -> Coupling {
+        self.coupling.unwrap_or_else(|| self.database.coupling(None))
+    }
+
     fn commit_due_in(&self) -> Option<Duration> {
         None
     }
@@ -290,6 +303,7 @@ impl<D: Database> Sink for TableSink<D> {
         let opened =
             report_if_slow(self.health.as_ref(), || self.database.slow(), Box::pin(self.database.open())).await;
         let opened = opened.map(|(session, identity)| {
+            self.coupling = Some(self.database.coupling(Some(&session)));
             self.session = Some(session);
             self.identity = Some(identity);
         });

@@ -109,9 +109,11 @@ impl Source for Generator {
 
     /// The rows follow from their numbers, so a replay needs no recorded history.
     fn prepare_replay(&mut self, splits: &mut [ReplayedSplit<Position>], _: Option<Timestamp>) -> squall::Result {
+        self.batch_rows = MAX_BATCH as u64;
+
         for split in splits {
-            split.start = Some(Position::default());
-            split.records = split.end.row + split.beyond_end;
+            let start = split.start.get_or_insert_default();
+            split.records = split.end.row + split.beyond_end - start.row;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use squall::{CommitId, SinkError, StagedOutputs, StagedParts};
+use squall_component::sink::Coupling;
 
 use super::apply::{Applied, apply};
 use super::connection::END_IF_ABANDONED;
@@ -21,6 +22,22 @@ use crate::database::output::Output;
 use crate::marker::{Marker, StagedRows};
 use crate::outage::Fault;
 use crate::ownership::Ownership;
+
+impl Session {
+    /// Tells whether one task commits the output of several.
+    pub(super) fn coupling(&self) -> Coupling {
+        // Two spellings of one key can belong to different tasks.
+        let has_aliases = self.has_key_aliases(OWN);
+
+        if self.catalog.group.is_tied() || has_aliases && self.sink(OWN).has_several_tasks {
+            Coupling::Joint
+        } else if has_aliases {
+            Coupling::Alone
+        } else {
+            Coupling::Independent
+        }
+    }
+}
 
 /// The uncommitted output of another task.
 struct Peer {
@@ -68,8 +85,7 @@ impl Transaction<'_> {
         let group = &session.catalog.group;
         let fail = |error| session.failure(OWN, &error);
         let marker = Marker::new(id);
-        // Two spellings of one key can belong to different tasks.
-        let is_joint = group.is_tied() || session.sink(OWN).has_several_tasks && session.has_key_aliases(OWN);
+        let is_joint = session.coupling() == Coupling::Joint;
 
         Markers::begin(session.client(), &marker).await.map_err(fail)?;
         if is_joint && !output.is_empty() {

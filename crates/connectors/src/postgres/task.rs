@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use squall::{BoltContext, Column, DataType, Logger, SinkError, StagedOutputs, Value};
+use squall_component::sink::Coupling;
 use squall_types::topology::Checked;
 
 use super::commit::{Transaction, check_ownership, waits_for_other_task};
@@ -125,6 +126,14 @@ impl Database for Postgres {
 
     fn set_staged_outputs(&mut self, outputs: StagedOutputs) {
         self.outputs = Some(outputs);
+    }
+
+    fn coupling(&self, session: Option<&Session>) -> Coupling {
+        match session {
+            Some(session) => session.coupling(),
+            None if self.others.is_empty() && !self.own.has_several_tasks => Coupling::Alone,
+            None => Coupling::Joint,
+        }
     }
 
     fn slow(&self) -> Fault {

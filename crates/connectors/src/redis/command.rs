@@ -23,9 +23,19 @@ struct Field {
 
 #[derive(Clone)]
 enum Target {
-    Stream { fields: Vec<Field>, max_len: Option<u64> },
-    Hash { fields: Vec<Field> },
-    SortedSet { member: Field, score: usize },
+    Stream {
+        fields: Vec<Field>,
+        max_len: Option<u64>,
+    },
+    Hash {
+        fields: Vec<Field>,
+        /// The fields that an earlier version has written. `None` if the options choose the fields.
+        dropped: Option<Vec<String>>,
+    },
+    SortedSet {
+        member: Field,
+        score: usize,
+    },
 }
 
 /// The way rows become commands.
@@ -85,7 +95,8 @@ fn target(options: &RedisSinkOptions, input: &[Column]) -> Result<Target, Option
         return Ok(Target::Stream { fields: fields(options, input)?, max_len: options.max_len });
     }
     if options.hash.is_some() {
-        return Ok(Target::Hash { fields: fields(options, input)? });
+        let has_all_columns = options.value.is_empty() && options.payload_field.is_none();
+        return Ok(Target::Hash { fields: fields(options, input)?, dropped: has_all_columns.then(Vec::new) });
     }
     let (member, score) = (options.member.as_ref().zip(options.score.as_ref()))
         .ok_or_else(|| OptionError::new("sorted_set", "a sorted set needs the options `member` and `score`"))?;
@@ -132,6 +143,13 @@ impl Commands {
         }
     }
 
+    /// Makes each row remove the fields of these former columns from its hash.
+    pub(super) fn remove_fields(&mut self, columns: Vec<String>) {
+        if let Target::Hash { dropped: Some(dropped), .. } = &mut self.target {
+            *dropped = columns;
+        }
+    }
+
     /// Returns the key of a row's hash, or its member of the sorted set. Returns `None` if the row has neither.
     pub(super) fn identify<'a>(&self, row: &[Value], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
         if let Target::SortedSet { member, .. } = &self.target {
@@ -169,7 +187,7 @@ impl Commands {
                 pipeline.add_command(add);
             }
             Target::Hash { .. } if is_deleted => _ = pipeline.add_command(command("DEL")),
-            Target::Hash { fields } => {
+            Target::Hash { fields, dropped } => {
                 let mut set = command("HSET");
                 let nulls = add_fields(&mut set, fields, row, buffer)?;
                 if nulls.len() < fields.len() {
@@ -177,6 +195,9 @@ impl Commands {
                 }
                 if !nulls.is_empty() {
                     pipeline.add_command(command("HDEL")).arg(nulls);
+                }
+                if let Some(dropped) = dropped.as_ref().filter(|it| !it.is_empty()) {
+                    pipeline.add_command(command("HDEL")).arg(dropped);
                 }
             }
             Target::SortedSet { member, score } => {

@@ -6,9 +6,10 @@ use redis::Pipeline;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{BoltDeclarer, Column, OnError, SinkError, TopologyBuilder};
+use squall::{BoltContext, BoltDeclarer, Column, OnError, SinkError, TopologyBuilder};
 use squall_component::sink::CompleteResult;
 use squall_formats::EncodeOptions;
+use squall_types::topology::rebuild::DROPPED_COLUMNS;
 
 use super::command::Commands;
 use super::{ClientOptions, failed, refused, stale};
@@ -142,6 +143,10 @@ impl Publisher for RedisPublisher {
 
     fn server(&self) -> String {
         self.client.name()
+    }
+
+    fn prepare(&mut self, context: &BoltContext<'_>) {
+        self.commands.remove_fields(DROPPED_COLUMNS.get(context.config()).unwrap_or_default());
     }
 
     async fn connect(&self, _: usize) -> Result<MultiplexedConnection, Fault> {

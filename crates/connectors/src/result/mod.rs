@@ -95,7 +95,12 @@ impl SourceConnector for ResultOptions {
     const TYPE: &'static str = "result";
 
     fn facts(&self) -> SourceFacts {
-        SourceFacts { target: Some(Target::new(&self.result)), ..SourceFacts::new(History::Snapshot) }
+        // A second reader does not disturb the first, so a rebuild can load the rows beside it.
+        SourceFacts {
+            target: Some(Target::new(&self.result)),
+            replay: crate::facts::Replay::Whole,
+            ..SourceFacts::new(History::Snapshot)
+        }
     }
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {

@@ -6,6 +6,7 @@
 
 mod comparison;
 mod facts;
+mod implied;
 mod initial;
 mod names;
 mod open_choices;
@@ -20,8 +21,10 @@ mod revised;
 mod rules;
 mod sharing;
 
+use std::collections::BTreeMap;
+
 use squall_types::Timestamp;
-use squall_types::topology::rebuild::{DELETE_STALE, Mode, PART, Rebuild};
+use squall_types::topology::rebuild::{ADDS_DELETED, DELETE_STALE, DISCARD_BACKLOG, Mode, PART, Rebuild};
 use squall_types::topology::settings;
 
 use self::comparison::Comparison;
@@ -33,8 +36,8 @@ pub use self::overwrite::{HeldBack, Overwrite, held_after_restore, may_overwrite
 use self::plan::MAX_PLAN_SIZE;
 pub use self::plan::{Node, Output, PLAN, Plan, Role, SAVEPOINT_PLAN_FILE};
 pub use self::positions::ServerPosition;
-use self::rebuild::Modes;
-pub use self::refusal::{Harm, Obstacle, UnsafeEdit};
+use self::rebuild::{Modes, Request};
+pub use self::refusal::{Doubt, Harm, Obstacle, UnsafeEdit};
 pub use self::reset::ResetAdvice;
 pub use self::revised::{Reach, Revised};
 pub use self::sharing::{Clash, SharedPosition, clash, shared_positions};
@@ -46,6 +49,10 @@ pub struct Choices<'a> {
     pub reset: &'a [String],
     /// Whether the results are computed again from the history.
     pub rebuild: bool,
+    /// Whether the results so far are kept, so that the edit applies only to later rows.
+    pub from_now_on: bool,
+    /// Whether the new version starts beside the running one, so that it can replay the history there.
+    pub starts_beside: bool,
     /// The time from which that rebuild replays topics, if not from the pipeline's start.
     pub since: Option<Timestamp>,
     /// Whether sinks that get a complete result delete the other keys of their targets.
@@ -58,6 +65,13 @@ pub struct Choices<'a> {
     pub version: u64,
 }
 
+impl Choices<'_> {
+    /// Returns `true` if the user has left open how the edit treats the history.
+    const fn may_imply_rebuild(&self) -> bool {
+        !self.from_now_on && self.reset.is_empty()
+    }
+}
+
 /// An accepted edit.
 #[derive(Clone, Debug)]
 pub struct Review {
@@ -68,6 +82,8 @@ pub struct Review {
     replaces: u64,
     /// The effects of the reset, of an upgrade, and on where sources start.
     start_warnings: Vec<String>,
+    /// Whether a removed sink loses the rows that its target still lacks.
+    discards_backlog: bool,
     /// The old and new name of each renamed component.
     pub renamed: Vec<(String, String)>,
     /// The components that are reset, from the sources on.
@@ -102,24 +118,10 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
         && old.nodes.len() == new.nodes.len()
         && new.nodes.iter().all(|node| comparison.is_unchanged(node));
 
-    // A rebuild would apply an edit to the whole history, so only an unchanged pipeline gets one without asking.
-    let rebuilds_unasked = !choices.rebuild && is_unchanged && must_rebuild(&comparison, choices);
-    let choices = Choices { rebuild: choices.rebuild || rebuilds_unasked, ..choices };
+    let planned = plan_rebuild(&comparison, choices, is_unchanged)?;
+    let rebuilds = planned.is_some();
+    let modes = planned.unwrap_or_default();
 
-    let mut modes = Modes::new();
-    if choices.rebuild {
-        modes = rebuild::plan(&comparison, choices.since.is_some(), choices.from_savepoint)
-            .map_err(|obstacle| rules::cannot_rebuild(&comparison, obstacle))?;
-        rules::check_kept(&comparison, &modes)?;
-    } else if !choices.discards_state {
-        rules::check(&comparison)?;
-    }
-    if rebuilds_unasked {
-        revised::check_stale_keys(&comparison, &modes, choices.delete_stale)?;
-    }
-    if choices.from_savepoint && !choices.rebuild {
-        rules::check_slots(&comparison)?;
-    }
     positions::check(&comparison)?;
 
     let initial = Effects::of(&comparison, &modes, choices.since.is_some());
@@ -134,7 +136,9 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     let renamed = new.nodes.iter().filter_map(|node| Some((comparison.renamed(node)?.name.clone(), node.name.clone())));
     let renamed = renamed.collect();
     let reset = names(&|node| comparison.is_reset(node));
-    let from_now_on = names(&|node| !choices.rebuild && rules::covers_later_rows(&comparison, node));
+    let from_now_on = names(&|node| {
+        mode(node).is_none_or(|it| it == Mode::Mute) && !choices.rebuild && rules::covers_later_rows(&comparison, node)
+    });
 
     let is_complete = |sink: &Node| match mode(sink) {
         Some(mode) => mode == Mode::Rewrite && choices.since.is_none(),
@@ -146,6 +150,12 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     }
 
     let same_states = names::same_states(&comparison, respelled.is_some());
+    let rewritten = new.nodes.iter().filter(|node| node.role == Role::Sink && mode(node) == Some(Mode::Rewrite));
+    let differences =
+        BTreeMap::from_iter(rewritten.map(|it| (&it.name, implied::difference(&comparison, it, choices))));
+
+    let follows_edit = names(&|node| rebuilds && rules::follows_edit(&comparison, node));
+
     let emptied = new.nodes.iter().filter(|node| mode(node).is_some_and(|mode| rebuild::empties(node, mode)));
     comparison.reset.extend(emptied.map(|node| node.name.as_str()));
 
@@ -154,8 +164,11 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
     for node in &mut plan.nodes {
         node.started_with = initial.started_with.get(&node.name).cloned();
         node.has_new_start = initial.new_starts.contains(&node.name);
+        node.difference = differences.get(&node.name).copied().unwrap_or_default();
+        node.follows_edit = follows_edit.contains(&node.name);
+        node.dropped_columns = comparison.kept(node).map_or_default(|old| dropped_columns(old, node, is_unchanged));
     }
-    record_rebuild(&mut plan, &comparison, choices, &modes, is_unchanged);
+    record_rebuild(&mut plan, &comparison, Choices { rebuild: rebuilds, ..choices }, &modes, is_unchanged);
 
     Ok(Review {
         plan,
@@ -165,18 +178,53 @@ pub fn review(old: &Plan, new: &Plan, choices: Choices<'_>) -> Result<Review, Un
         from_now_on,
         is_unchanged,
         has_same_options: is_unchanged && old.options.is_some() && old.options == new.options,
-        rebuilds: choices.rebuild,
+        rebuilds,
+        discards_backlog: choices.from_now_on,
         replaces: choices.version,
         start_warnings,
         deletes_stale,
     })
 }
 
+/// Returns the columns that a sink has written, and whose values must not stay in the rows that it writes again.
+fn dropped_columns(old: &Node, new: &Node, is_unchanged: bool) -> Vec<String> {
+    let mut dropped = if is_unchanged { old.dropped_columns.clone() } else { old.columns.clone() };
+    dropped.retain(|column| !new.shares_target && !new.columns.contains(column));
+    dropped
+}
+
+/// Returns the modes of the edit's rebuild, or `None` if it needs none.
+fn plan_rebuild<'a>(
+    comparison: &Comparison<'a>,
+    choices: Choices<'_>,
+    is_unchanged: bool,
+) -> Result<Option<Modes<'a>>, UnsafeEdit> {
+    let is_upgrade = !choices.rebuild && is_unchanged && must_rebuild(comparison, choices);
+    if choices.rebuild || is_upgrade {
+        let request =
+            Request { has_since: choices.since.is_some(), from_savepoint: choices.from_savepoint, is_implied: false };
+        let modes =
+            rebuild::plan(comparison, request).map_err(|obstacle| rules::cannot_rebuild(comparison, obstacle))?;
+        rules::check_kept(comparison, &modes)?;
+
+        if is_upgrade {
+            revised::check_stale_keys(comparison, &modes, choices.delete_stale)?;
+        }
+        return Ok(Some(modes));
+    }
+
+    let modes = if choices.discards_state { None } else { implied::plan(comparison, choices)? };
+    if choices.from_savepoint {
+        rules::check_slots(comparison)?;
+    }
+    Ok(modes)
+}
+
 /// Returns `true` if the state of an earlier release must be computed again, and can be.
 fn must_rebuild(comparison: &Comparison<'_>, choices: Choices<'_>) -> bool {
     !choices.discards_state
         && comparison.new.nodes.iter().any(|node| revised::unmatched_removals(comparison, node).is_some())
-        && rebuild::plan(comparison, false, choices.from_savepoint).is_ok()
+        && rebuild::plan(comparison, Request { from_savepoint: choices.from_savepoint, ..Request::default() }).is_ok()
 }
 
 /// Reviews a start of `new` from state that records no plan, which releases before 0.4 have written.
@@ -224,9 +272,10 @@ fn record_rebuild(
             after: Some(last.number),
             replaces: choices.version,
             since: choices.since.map(Timestamp::micros),
+            has_shadow: choices.starts_beside && implied::can_run_beside(comparison, modes),
         }
     } else {
-        Rebuild { after: last.after.filter(|_| is_unchanged), ..last }
+        Rebuild { after: last.after.filter(|_| is_unchanged), has_shadow: false, ..last }
     };
 
     for node in &mut plan.nodes {
@@ -236,6 +285,8 @@ fn record_rebuild(
             node.reset_before = old.map(|old| old.reset);
         } else if let Some(old) = old.filter(|_| is_unchanged) {
             node.mode = old.mode;
+            node.difference = old.difference;
+            node.follows_edit = old.follows_edit;
             node.has_new_start = old.has_new_start;
             node.reset_before = old.reset_before;
         }
@@ -288,12 +339,13 @@ impl Review {
         warnings.extend(self.plan.open_choices.list.iter().map(OpenChoice::note));
 
         if self.rebuilds {
-            let has_since = self.plan.rebuild.since.is_some();
-            warnings.push("output pauses until the rebuild is finished".to_owned());
-            warnings.push(
-                "any lookup tables apply to the whole history as they are now, and any scripts run again".to_owned(),
-            );
-            warnings.extend(self.plan.nodes.iter().filter_map(|node| rebuild::note(node, has_since)));
+            warnings.push(match self.plan.rebuild.has_shadow {
+                true => {
+                    "the results are computed again from the history; the running version writes until then".to_owned()
+                }
+                false => "output pauses until the rebuild is finished".to_owned(),
+            });
+            warnings.extend(self.plan.nodes.iter().filter_map(|node| rebuild::note(&self.plan, node)));
         }
 
         for sink in self.plan.nodes.iter().filter(|node| self.deletes_stale.contains(&node.name)) {
@@ -317,7 +369,12 @@ impl Review {
 
     /// Returns the settings with which a topology of these components continues from the old state.
     pub fn settings<'a>(&self, components: impl Iterator<Item = &'a str>) -> Vec<Assignment> {
-        names::settings(&self.plan, &self.same_states, &self.deletes_stale, self.replaces, components)
+        let mut settings =
+            names::settings(&self.plan, &self.same_states, &self.deletes_stale, self.replaces, components);
+        if self.discards_backlog {
+            settings.push(Assignment { component: None, key: DISCARD_BACKLOG.key(), value: true.into() });
+        }
+        settings
     }
 
     /// Writes the [settings](Self::settings) into a topology's description, in place of those from an earlier review.
@@ -334,6 +391,7 @@ impl Review {
                 config.remove(settings::STORED_NAME.key());
                 config.remove(settings::SAME_STATE.key());
                 config.remove(PART.key());
+                config.remove(ADDS_DELETED.key());
                 config.remove(DELETE_STALE.key());
                 config.remove(NEW_START.key());
             }

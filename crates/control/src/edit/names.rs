@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use squall_types::topology::rebuild::{DELETE_STALE, Mode, PART, Part, REBUILD};
+use squall_types::topology::rebuild::{ADDS_DELETED, DELETE_STALE, DROPPED_COLUMNS, Mode, PART, Part, REBUILD};
 use squall_types::topology::settings::{SAME_STATE, STORED_NAME, WRITE_AFTER_CHECKPOINT};
 
 use super::comparison::Comparison;
 use super::facts::History;
 use super::initial::NEW_START;
-use super::plan::{Node, PLAN, Plan, Role, split_name};
+use super::plan::{CHANGES_SUFFIX, Node, PLAN, Plan, Role, split_name};
 
 /// A setting that a review gives to a topology.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,8 +102,16 @@ fn rebuild_part(nodes: &BTreeMap<&str, &Node>, id: &str) -> Option<Part> {
     let mode = node.mode?;
     let before = stored_name(nodes, id, |node| node.reset_before);
 
+    // A shadow must net the changes, although their reader only gets them after the switch.
+    let nets_changes = mode == Mode::Rewrite && split_name(id).1 == CHANGES_SUFFIX;
+
     Some(Part {
-        mode,
+        mode: if nets_changes { Mode::Compute } else { mode },
+        difference: node.difference,
+        follows_edit: node.follows_edit,
+        holds_changes: nets_changes && node.is_alert(),
+        is_shared: mode == Mode::Compute && node.role == Role::Bolt,
+        slice: None,
         before: before.filter(|_| matches!(mode, Mode::Compute | Mode::Replay)),
         has_snapshot: node.facts.history == History::Snapshot,
         watermark: None,
@@ -130,12 +138,16 @@ pub(super) fn settings<'a>(
         let version = same_states.iter().find(|(part, _)| part == id).map(|(_, it)| (SAME_STATE.key(), json!(it)));
         let part = rebuild_part(&nodes, id).map(|part| (PART.key(), json!(part)));
         let defers = nodes.get(id).filter(|node| node.is_deferred).map(|_| (WRITE_AFTER_CHECKPOINT.key(), true.into()));
+        let adds = nodes.get(id).filter(|node| node.adds_deleted()).map(|_| (ADDS_DELETED.key(), true.into()));
+        let sink = nodes.get(id).filter(|node| !node.dropped_columns.is_empty());
+        let dropped = sink.map(|node| (DROPPED_COLUMNS.key(), json!(node.dropped_columns)));
         let deletes = deletes_stale.iter().find(|sink| *sink == id).map(|_| (DELETE_STALE.key(), replaces.into()));
         let source = nodes.get(split_name(id).0).filter(|node| node.has_new_start);
         let start = source.map(|_| (NEW_START.key(), true.into()));
 
         let assign = |(key, value)| Assignment { component: Some(id.to_owned()), key, value };
-        assignments.extend([name, version, part, defers, deletes, start].into_iter().flatten().map(assign));
+        assignments
+            .extend([name, version, part, defers, adds, dropped, deletes, start].into_iter().flatten().map(assign));
     }
     assignments
 }

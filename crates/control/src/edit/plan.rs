@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall_types::setting::Setting;
-use squall_types::topology::rebuild::{Mode, Rebuild, SinkOutput, Writes};
+use squall_types::topology::rebuild::{Difference, Mode, Rebuild, SinkOutput, Writes};
 use squall_types::topology::settings;
 
 use super::facts::{Facts, Initial, Start, is_default};
@@ -24,6 +24,9 @@ pub const SAVEPOINT_PLAN_FILE: &str = "squall-savepoint.plan";
 
 /// The most nodes and inputs of a plan that is compared.
 pub(super) const MAX_PLAN_SIZE: usize = 4_096;
+
+/// The suffix of the part that nets the changes which a component reads.
+pub(super) const CHANGES_SUFFIX: &str = ".changes";
 
 /// The components of a pipeline file, and the streams between them. It holds no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,9 @@ pub struct Plan {
     /// Whether the connectors have stated their facts. Otherwise those are supplied when the plan is read.
     #[serde(skip_serializing_if = "is_default")]
     pub has_facts: bool,
+    /// Whether its release can rebuild beside the running version, and leave the other readers of a source alone.
+    #[serde(skip_serializing_if = "is_default")]
+    pub can_shadow: bool,
     /// Whether materialized views have their results. After release 0.4, that takes a rebuild.
     #[serde(skip_serializing_if = "is_default")]
     pub implies_results: bool,
@@ -207,6 +213,18 @@ pub struct Node {
     /// Its part in the plan's rebuild. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: Option<Mode>,
+    /// The rows that a sink gets from that rebuild, if it is rewritten. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub difference: Difference,
+    /// Whether the edit of that rebuild has changed the node, or one before it. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follows_edit: bool,
+    /// The names of the input columns of a sink that upserts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// Those that it had before the last edit, and has no more. A review sets it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dropped_columns: Vec<String>,
     /// The value of `reset` before that rebuild, unless the node is new. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub reset_before: Option<u64>,
@@ -277,6 +295,16 @@ impl Node {
     /// Returns `true` for a sink that writes a change log which a bolt has turned into ordinary rows.
     pub(super) fn gets_change_rows(&self) -> bool {
         self.sink.writes == Writes::Log && !self.sink.is_net
+    }
+
+    /// Returns `true` for a sink that must be able to delete keys after a rebuild, although its input deletes none.
+    pub fn adds_deleted(&self) -> bool {
+        self.is_deferred && self.sink.remembers.is_some() && !self.sink.is_net
+    }
+
+    /// Returns `true` if a part of the node can keep its net changes until the end of a shadow.
+    pub(super) fn can_hold_changes(&self) -> bool {
+        self.state_versions.contains_key(CHANGES_SUFFIX)
     }
 
     pub(super) fn is_alert(&self) -> bool {

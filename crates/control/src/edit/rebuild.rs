@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_types::topology::rebuild::{Mode, Writes};
+use squall_types::topology::rebuild::{Difference, Mode, Writes};
 
 use super::comparison::Comparison;
 use super::facts::{History, Replay};
@@ -17,6 +17,7 @@ pub(super) type Modes<'a> = BTreeMap<&'a str, Mode>;
 struct Planner<'a, 'b> {
     comparison: &'b Comparison<'a>,
     has_since: bool,
+    is_implied: bool,
     /// Whether the rebuild was requested without any edit, for example because a lookup table has changed.
     is_refresh: bool,
     /// The nodes whose rows can differ from those of the old version.
@@ -24,12 +25,18 @@ struct Planner<'a, 'b> {
     modes: Modes<'a>,
 }
 
-/// Plans the rebuild of all nodes that are connected to an edit, or of the whole pipeline if there is none.
-pub(super) fn plan<'a>(
-    comparison: &Comparison<'a>,
-    has_since: bool,
-    from_savepoint: bool,
-) -> Result<Modes<'a>, Obstacle> {
+/// The kind of a rebuild.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Request {
+    pub has_since: bool,
+    pub from_savepoint: bool,
+    /// Whether the edit implies it. It then leaves alone the outputs whose rows only append.
+    pub is_implied: bool,
+}
+
+/// Plans the rebuild of the nodes that an edit affects, or of the whole pipeline if there is none.
+pub(super) fn plan<'a>(comparison: &Comparison<'a>, request: Request) -> Result<Modes<'a>, Obstacle> {
+    let Request { has_since, from_savepoint, is_implied } = request;
     let plan = comparison.new;
     if !(comparison.old.has_checkpoints && plan.has_checkpoints) {
         return Err(Obstacle::NoCheckpoints);
@@ -59,9 +66,21 @@ pub(super) fn plan<'a>(
     let changed = &changed | &names(&|node| node.reader.as_ref().is_some_and(|reader| readers.contains(reader)));
 
     let is_refresh = changed.is_empty();
-    let scope = if is_refresh { existing } else { connected(plan, changed.clone()) };
-    let mut planner =
-        Planner { comparison, has_since, is_refresh, edited: plan.with_downstream(changed), modes: Modes::new() };
+    let scope = if is_refresh {
+        existing
+    } else if plan.can_shadow {
+        affected(plan, changed.clone())
+    } else {
+        connected(plan, changed.clone())
+    };
+    let mut planner = Planner {
+        comparison,
+        has_since,
+        is_implied,
+        is_refresh,
+        edited: plan.with_downstream(changed),
+        modes: Modes::new(),
+    };
 
     for node in plan.nodes.iter().filter(|node| scope.contains(node.name.as_str())) {
         let mode = planner.mode(node)?;
@@ -80,6 +99,11 @@ pub(super) fn plan<'a>(
 /// Returns `true` if a replay would read a source from another start than before.
 fn moves_start(comparison: &Comparison<'_>, node: &Node) -> bool {
     node.facts.replay == Replay::Since && initial::has_new_start(comparison, node)
+}
+
+/// Returns `true` if later rows of a node's input replace or remove earlier ones.
+pub(super) fn reads_updates(comparison: &Comparison<'_>, node: &Node) -> bool {
+    comparison.producers(node).iter().any(|input| input.output != Output::Appends)
 }
 
 /// Returns `true` if a node in this mode starts without its state.
@@ -107,6 +131,36 @@ pub(super) fn connected<'a>(plan: &'a Plan, mut names: BTreeSet<&'a str>) -> BTr
         queue.extend(neighbours.get(name).into_iter().flatten().copied().filter(|other| names.insert(other)));
     }
     names
+}
+
+/// Returns the nodes whose rows or state a rebuild of the `changed` ones replaces, and those that feed them.
+///
+/// The other readers of a source or of a bolt without state keep running.
+fn affected<'a>(plan: &'a Plan, changed: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+    let mut replaced = changed;
+
+    loop {
+        let mut scope = plan.with_downstream(replaced.clone());
+        for node in plan.nodes.iter().rev() {
+            if scope.contains(node.name.as_str()) {
+                scope.extend(node.inputs.iter().map(|input| split_name(input).0));
+            }
+        }
+
+        let in_scope = Vec::from_iter(plan.nodes.iter().filter(|node| scope.contains(node.name.as_str())));
+        let has_state = |node: &&&Node| node.is_stateful || node.waits.is_some() || !node.state_versions.is_empty();
+        let count = replaced.len();
+        replaced
+            .extend(in_scope.iter().filter(|it| it.role != Role::Source).filter(has_state).map(|it| it.name.as_str()));
+
+        if replaced.len() == count {
+            // A shared reader must wait for the stored rows of any of its sources.
+            let readers = BTreeSet::from_iter(in_scope.iter().filter_map(|node| node.reader.as_ref()));
+            let sharing = plan.nodes.iter().filter(|node| node.reader.as_ref().is_some_and(|it| readers.contains(it)));
+            scope.extend(sharing.map(|node| node.name.as_str()));
+            return scope;
+        }
+    }
 }
 
 /// Lists the waits for the watermark before a node. They decide which of its rows were still pending at a checkpoint.
@@ -188,8 +242,10 @@ impl Planner<'_, '_> {
             return Err(Obstacle::Alert { name: node.name.clone() });
         }
 
-        let reads_changes = self.comparison.producers(node).iter().any(|input| input.output != Output::Appends);
-        Ok(if reads_changes { Mode::Rewrite } else { Mode::Mute })
+        let reads_changes = reads_updates(self.comparison, node);
+        // Each later total of a key is right, so an alert need not delay the other outputs to see the earlier ones.
+        let is_rewritten = reads_changes && (!self.is_implied || node.can_hold_changes());
+        Ok(if is_rewritten { Mode::Rewrite } else { Mode::Mute })
     }
 
     fn sink(&self, node: &Node) -> Result<Mode, Obstacle> {
@@ -207,7 +263,11 @@ impl Planner<'_, '_> {
         let mut upstream = self.comparison.new.upstream(node).into_iter();
         let varying = upstream.find_map(|it| Some((it.name.clone(), it.varies_by.clone()?)));
 
+        let is_muted = self.is_implied && !reads_updates(self.comparison, node);
+
         match (node.sink.writes, old) {
+            (Writes::Upserts | Writes::Appends, Some(old)) if is_muted => self.mute(node, old),
+            (Writes::Upserts | Writes::Appends, None) if is_muted => Ok(Mode::Mute),
             (Writes::Upserts | Writes::Versions, _) => Ok(Mode::Rewrite),
             (Writes::Final, _) | (_, None) => Ok(Mode::Compute),
             (Writes::Log, _) if differs || follows_log() => Err(Obstacle::Log { name }),
@@ -218,10 +278,15 @@ impl Planner<'_, '_> {
             _ if may_differ && node.gets_change_rows() => Err(Obstacle::Log { name }),
             // Muting would hide the rows that only the new version rejects.
             _ if may_differ && self.gets_only_dropped_rows(node) => Ok(Mode::Compute),
-            (_, Some(old)) if waits(self.comparison.old, old) != waits(self.comparison.new, node) => {
-                Err(Obstacle::Windows { name })
-            }
-            _ => Ok(Mode::Mute),
+            (_, Some(old)) => self.mute(node, old),
+        }
+    }
+
+    fn mute(&self, sink: &Node, old: &Node) -> Result<Mode, Obstacle> {
+        if waits(self.comparison.old, old) == waits(self.comparison.new, sink) {
+            Ok(Mode::Mute)
+        } else {
+            Err(Obstacle::Windows { name: sink.name.clone() })
         }
     }
 
@@ -241,18 +306,27 @@ impl Planner<'_, '_> {
 }
 
 /// Describes a rebuild's effect on one node, if users need to know it.
-pub(super) fn note(node: &Node, has_since: bool) -> Option<String> {
+pub(super) fn note(plan: &Plan, node: &Node) -> Option<String> {
+    let has_since = plan.rebuild.since.is_some();
+    let is_shortened = || has_since && plan.upstream(node).iter().any(|it| it.facts.replay == Replay::Since);
+
     let effect = match (node.role, node.mode?) {
         (Role::Source, Mode::Compute) => "loads its table again",
         (Role::Source, Mode::Replay) => "reads its history again",
         (Role::Sink, Mode::Mute) => "keeps the rows that it has written, and gets only later ones",
         (Role::Sink, Mode::Compute) if node.reset_before.is_some() => "writes the rows of the whole history again",
+        (Role::Sink, Mode::Rewrite) if node.difference != Difference::Ignored => {
+            "gets the new rows, and deletes the keys that it has written and the new result lacks"
+        }
         (Role::Sink, Mode::Rewrite) if has_since || node.sink.reconciles.is_none() => {
             "gets the new row of each key; keys that the new result lacks stay in its target"
         }
+        (Role::Bolt, Mode::Compute) if let Some(feature) = &node.varies_by => {
+            return Some(format!("`{}` uses {feature}, which gives the whole history today's values", node.name));
+        }
         (Role::Bolt, Mode::Mute) => "keeps its alerts, and sees only later rows",
         (Role::Bolt, Mode::Rewrite) => "fires and resolves alerts to match the new result",
-        (Role::Bolt, Mode::Compute) if has_since && node.is_stateful => {
+        (Role::Bolt, Mode::Compute) if node.is_stateful && is_shortened() => {
             "starts again from --since, without earlier rows"
         }
         _ => return None,

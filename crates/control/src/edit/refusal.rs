@@ -6,6 +6,8 @@ use super::open_choices::OpenChoice;
 use super::plan::MAX_PLAN_SIZE;
 use super::reset::ResetAdvice;
 
+const FROM_NOW_ON: &str = "pass --from-now-on, which keeps the results so far and applies the edit to later rows";
+
 /// An edit that cannot be applied as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsafeEdit {
@@ -18,6 +20,24 @@ pub enum UnsafeEdit {
         reset: Box<ResetAdvice>,
         /// The reason why the edit cannot be rebuilt, if there is one.
         obstacle: Option<Box<Obstacle>>,
+    },
+    /// The edit would apply only to later rows, and cannot be rebuilt.
+    #[error("{harm}, and the edit cannot be rebuilt: {obstacle}")]
+    OnlyLaterRows {
+        /// The first output that would be partial.
+        harm: Box<Harm>,
+        /// The reason why the edit cannot be rebuilt.
+        obstacle: Box<Obstacle>,
+    },
+    /// The edit needs a rebuild that does more than apply it to the history.
+    #[error("{harm}; a rebuild corrects that, but {doubt}")]
+    NeedsConsent {
+        /// The first component that would be wrong.
+        harm: Box<Harm>,
+        /// The further effect of the rebuild.
+        doubt: Doubt,
+        /// Whether the edit may apply from now on instead.
+        allows_later_rows: bool,
     },
     /// A rebuild would not give the right result.
     #[error("cannot rebuild: {obstacle}")]
@@ -144,6 +164,42 @@ pub enum Harm {
          that it has added"
     )]
     Revised { name: String, expressions: String },
+    #[error("`{name}` would show the edit only for later rows")]
+    Partial { name: String },
+}
+
+/// The reason why a rebuild must be requested.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each message names its fields")]
+pub enum Doubt {
+    #[error("`{name}` uses {feature}, which would give the whole history today's values")]
+    Varies { name: String, feature: String },
+    #[error("`{name}` must load its table again, and output pauses meanwhile")]
+    Reloads { name: String },
+    #[error(
+        "`{name}` does not know which keys it has written, so its target could keep some that the new result lacks"
+    )]
+    UnknownKeys { name: String, can_delete: bool },
+    #[error("the targets may have later rows than the savepoint")]
+    Savepoint,
+    #[error("output pauses meanwhile, because the pipeline runs on an earlier release")]
+    EarlierRelease,
+}
+
+impl Doubt {
+    fn next_step(&self) -> String {
+        match self {
+            Self::UnknownKeys { name, can_delete: true } => format!(
+                "repeat the command with --delete-stale, which deletes all keys that the new result lacks; if other \
+                 rows belong in the target, set shared_target = true on `{name}` instead"
+            ),
+            Self::UnknownKeys { name, can_delete: false } => {
+                format!("give `{name}` a new target, or repeat the command with --rebuild to accept that")
+            }
+            Self::EarlierRelease => "repeat the command with --upgrade, or with --rebuild to accept that".to_owned(),
+            _ => "repeat the command with --rebuild to accept that".to_owned(),
+        }
+    }
 }
 
 /// The reason why a rebuild is refused.
@@ -238,6 +294,7 @@ impl Harm {
             | Self::Revised { name, .. }
             | Self::NewSlot { name }
             | Self::Layout { name }
+            | Self::Partial { name }
             | Self::Emptied { name, .. } => (name, name),
         }
     }
@@ -250,37 +307,17 @@ impl UnsafeEdit {
     /// Returns the suggested fix.
     pub fn next_step(&self) -> String {
         match self {
-            Self::NeedsRebuild { harm, reset, obstacle } => {
-                let rename = match &**harm {
-                    Harm::Repeated { added: name, earlier, .. } | Harm::Emptied { name, earlier, .. }
-                        if name != earlier =>
-                    {
-                        format!("if `{name}` replaces `{earlier}`, give it renamed_from = \"{earlier}\"; otherwise ")
-                    }
-                    Harm::Moved { before, .. } => format!("if that is the same input, keep {before}; otherwise "),
-                    _ => String::new(),
-                };
-
-                match obstacle.as_deref() {
-                    None => format!(
-                        "{rename}repeat the command with --rebuild, which computes the results again from the history \
-                         (--delete-stale also deletes the keys that they lack); or {}",
-                        reset.text()
-                    ),
-                    Some(
-                        it @ (Obstacle::Alert { .. }
-                        | Obstacle::LaterStart { .. }
-                        | Obstacle::Log { .. }
-                        | Obstacle::LoggedValues { .. }
-                        | Obstacle::Windows { .. }),
-                    ) => {
-                        format!("{rename}repeat the command with --rebuild; because {it}, {}", it.next_step())
-                    }
-                    Some(obstacle) => {
-                        format!("{rename}{}. A rebuild is not possible: {obstacle}", reset.text_with_second_pipeline())
-                    }
-                }
+            Self::NeedsRebuild { harm, reset, obstacle } => step_after_harm(harm, reset, obstacle.as_deref()),
+            Self::OnlyLaterRows { obstacle, .. } if obstacle.without_history().is_some() => {
+                format!("{FROM_NOW_ON}; or pass --reset with a component's name, which starts that empty")
             }
+            Self::OnlyLaterRows { obstacle, .. } => {
+                format!("{FROM_NOW_ON}; for a rebuild with --rebuild, {}", obstacle.next_step())
+            }
+            Self::NeedsConsent { doubt, allows_later_rows: true, .. } => {
+                format!("{}; or {FROM_NOW_ON}", doubt.next_step())
+            }
+            Self::NeedsConsent { doubt, .. } => doubt.next_step(),
             Self::CannotRebuild { reset: Some(reset), .. } => {
                 format!("remove --rebuild, and {}", reset.text_with_second_pipeline())
             }
@@ -321,6 +358,35 @@ impl UnsafeEdit {
                 Some(similar) => format!("did you mean `{similar}`?"),
                 None => format!("name one of `{}`", known.join("`, `")),
             },
+        }
+    }
+}
+
+fn step_after_harm(harm: &Harm, reset: &ResetAdvice, obstacle: Option<&Obstacle>) -> String {
+    let rename = match harm {
+        Harm::Repeated { added: name, earlier, .. } | Harm::Emptied { name, earlier, .. } if name != earlier => {
+            format!("if `{name}` replaces `{earlier}`, give it renamed_from = \"{earlier}\"; otherwise ")
+        }
+        Harm::Moved { before, .. } => format!("if that is the same input, keep {before}; otherwise "),
+        _ => String::new(),
+    };
+
+    match obstacle {
+        None => format!(
+            "{rename}compute the results again from the history: remove any --from-now-on, or else pass --rebuild; or {}",
+            reset.text()
+        ),
+        Some(
+            it @ (Obstacle::Alert { .. }
+            | Obstacle::LaterStart { .. }
+            | Obstacle::Log { .. }
+            | Obstacle::LoggedValues { .. }
+            | Obstacle::Windows { .. }),
+        ) => {
+            format!("{rename}repeat the command with --rebuild; because {it}, {}", it.next_step())
+        }
+        Some(obstacle) => {
+            format!("{rename}{}. A rebuild is not possible: {obstacle}", reset.text_with_second_pipeline())
         }
     }
 }

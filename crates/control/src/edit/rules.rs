@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::comparison::Comparison;
 use super::plan::{Node, Output, Role};
-use super::rebuild::{self, Modes};
+use super::rebuild::{self, Modes, Request};
 use super::refusal::{Harm, Obstacle, UnsafeEdit};
 use super::reset::ResetAdvice;
 use super::revised::unmatched_removals;
@@ -47,8 +47,8 @@ pub(super) fn check_slots(comparison: &Comparison<'_>) -> Result<(), UnsafeEdit>
     names.first().cloned().map_or(Ok(()), |name| Err(needs_rebuild(comparison, Harm::NewSlot { name }, names)))
 }
 
-fn needs_rebuild(comparison: &Comparison<'_>, harm: Harm, reset: Vec<String>) -> UnsafeEdit {
-    let obstacle = rebuild::plan(comparison, false, false).err();
+pub(super) fn needs_rebuild(comparison: &Comparison<'_>, harm: Harm, reset: Vec<String>) -> UnsafeEdit {
+    let obstacle = rebuild::plan(comparison, Request::default()).err();
     let reset = match obstacle.as_ref().and_then(Obstacle::without_history) {
         Some(_) => ResetAdvice::instead_of_rebuild(comparison, reset),
         None => ResetAdvice::of(comparison, reset),
@@ -63,10 +63,15 @@ pub(super) fn cannot_rebuild(comparison: &Comparison<'_>, obstacle: Obstacle) ->
     UnsafeEdit::CannotRebuild { obstacle, reset }
 }
 
+/// Returns `true` if the edit changes a node, or one whose rows can reach it.
+pub(super) fn follows_edit(comparison: &Comparison<'_>, node: &Node) -> bool {
+    comparison.new.upstream(node).into_iter().chain([node]).any(|it| !comparison.is_unchanged(it))
+}
+
 /// Returns `true` for a sink, view or result whose rows so far were computed without the edit.
 pub(super) fn covers_later_rows(comparison: &Comparison<'_>, node: &Node) -> bool {
     let upstream = comparison.new.upstream(node);
-    let is_edited = upstream.iter().chain([&node]).any(|it| !comparison.is_unchanged(it));
+    let is_edited = follows_edit(comparison, node);
     let continues = upstream.iter().any(|it| it.role == Role::Source && !comparison.starts_empty(it));
 
     (matches!(node.role, Role::Sink | Role::View) || node.is_result) && is_edited && continues
@@ -212,7 +217,7 @@ fn replaces_parts(new: &Node, old: &Node) -> bool {
 }
 
 /// Returns the fewest components whose reset makes the edit acceptable.
-fn sufficient_reset(comparison: &Comparison<'_>) -> Vec<String> {
+pub(super) fn sufficient_reset(comparison: &Comparison<'_>) -> Vec<String> {
     let plan = comparison.new;
     let mut trial = comparison.clone();
 

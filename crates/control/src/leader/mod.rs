@@ -35,6 +35,7 @@ mod protocol;
 mod reports;
 mod rollouts;
 mod rounds;
+mod shadows;
 mod stranded;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -24,8 +24,8 @@ use crate::{Deployed, State, Supported};
 
 /// The interval while a migration or upgrade is in progress.
 const WHILE_CHANGING: Duration = Duration::from_millis(25);
-/// The interval while a killed topology waits.
-const WHILE_KILLING: Duration = Duration::from_millis(100);
+/// The interval while a killed topology waits, or a new version replays its history.
+const WHILE_WAITING: Duration = Duration::from_millis(100);
 /// The shortest interval for maintenance.
 const MAINTENANCE: Duration = Duration::from_millis(200);
 /// The interval while any topology has slots or waits for them.
@@ -214,12 +214,12 @@ impl Rounds {
 fn interval(state: &State) -> Option<Duration> {
     let topologies = || state.topologies().values();
     let is_changing = state.migrations().next().is_some()
-        || state.upgrades().next().is_some()
+        || state.upgrades().any(|(name, _)| !state.is_replaying(name))
         || topologies().any(|it| trial::announce_end(state, it).is_some());
     if is_changing {
         Some(WHILE_CHANGING)
-    } else if topologies().any(kills::is_killed) {
-        Some(WHILE_KILLING)
+    } else if state.upgrades().next().is_some() || topologies().any(kills::is_killed) {
+        Some(WHILE_WAITING)
     } else {
         let has_work = !state.rollouts().is_empty() || topologies().any(|it| !it.is_finished());
         has_work.then_some(WHILE_RUNNING)

@@ -10,7 +10,7 @@ use super::opening::{Opening, OpeningTimer, Progress};
 use super::protocol::Context;
 use super::reports::{SlotReport, SlotReports};
 use super::workers::{Workers, is_lost};
-use super::{migrations, rollouts, trial};
+use super::{migrations, rollouts, shadows, trial};
 use crate::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, UpgradeStep};
 
 /// The extra time, after the standby period, that a process of the new version gets to finish restarting.
@@ -89,6 +89,8 @@ struct UpgradeView<'a> {
     is_opening: bool,
     /// Whether the topology waits for the end of the upgrade to try a secret.
     awaits_secret: bool,
+    /// Whether the new version rebuilds its results beside the old one.
+    has_shadow: bool,
 }
 
 impl UpgradeView<'_> {
@@ -168,7 +170,8 @@ impl UpgradeView<'_> {
         let (old, new, period) = (self.old_version(), self.new_version(), self.standby.standby_period());
         // End the standby early if it has lost a slot, because it could not resume. With checkpoints it can fail over
         // instead, which is safer than keeping a version that has not opened.
-        if let Some(slot) = self.lost_old_slot() {
+        // A shadow's work is worth more than a quick way back.
+        if let Some(slot) = self.lost_old_slot().filter(|_| !(self.has_shadow && self.is_opening)) {
             let returns = self.is_opening && old.has_checkpoints();
             return Some(if returns {
                 UpgradeStep::Undo(RollbackReason::Lost(slot.clone()))
@@ -240,12 +243,23 @@ impl Upgrades {
                 opening: &assessments.of(name).opening,
                 is_opening: trial::is_opening(state, topology),
                 awaits_secret: rollouts::awaits_turn(state, topology),
+                has_shadow: state.has_shadow(name),
             };
+
+            let must_leave = |slot: &SlotId| is_lost(slot) || standby.stage() == Stage::Prepare && is_draining(slot);
+            if view.has_shadow
+                && let Some(command) = shadows::relocate(cx, workers, name, must_leave)
+            {
+                return Some(command);
+            }
+
             let to = self.next(name, &view, now)?;
             Some(Command::StepUpgrade { name: name.clone(), since: standby.since(), to })
         };
         let announce = |it: &Deployed| trial::announce(state, it, assessments.of(it.name()), cluster_time);
-        state.topologies().values().filter_map(announce).chain(state.upgrades().filter_map(step)).collect()
+        let releases = state.topologies().values().filter_map(|it| shadows::release(state, it));
+        let announcements = state.topologies().values().filter_map(announce);
+        releases.chain(announcements).chain(state.upgrades().filter_map(step)).collect()
     }
 
     /// Returns an upgrade's next step, if one is due.
@@ -259,6 +273,11 @@ impl Upgrades {
         if view.is_busy() {
             progress.since = migrations::extend(progress.since, timeout(stage), now);
         }
+        // A replay takes as long as its history, so only the time for which a slot is missing counts.
+        let is_up = |slot: &SlotId| !is_lost(slot) && view.reports(slot, view.new_version(), |it| it.running);
+        if view.has_shadow && stage == Stage::Prepare && view.new_version().slots().all(is_up) {
+            progress.since = now;
+        }
         progress.worse_since = matches!(view.verdict, Verdict::Worse(_)).then(|| progress.worse_since.unwrap_or(now));
         let has_timed_out = now.saturating_sub(progress.since) >= timeout(stage);
         let (old, new) = (view.old_version(), view.new_version());
@@ -266,7 +285,9 @@ impl Upgrades {
         let wait_for = |slot: &SlotId, version: &Deployed| has_timed_out.then(|| view.late(slot, version));
         if matches!(stage, Stage::Prepare | Stage::Drain | Stage::Transfer) {
             if let Some(slot) = new.slots().find(|slot| is_lost(slot)) {
-                return lost(slot);
+                // The old version runs while a shadow waits for room.
+                let may_wait = view.has_shadow && stage == Stage::Prepare && !has_timed_out;
+                return if may_wait { None } else { lost(slot) };
             }
             if let Some(reason) = view.new_version_failure() {
                 return Some(UpgradeStep::Undo(reason));
@@ -280,6 +301,15 @@ impl Upgrades {
                     None => (!view.is_migrating).then_some(UpgradeStep::Drain),
                 }
             }
+            // A new generation can always continue from the latest checkpoint of a slot that is lost.
+            Stage::Drain if view.has_shadow => {
+                let has_stopped =
+                    |slot: &SlotId| is_lost(slot) || view.reports(slot, old, |it| it.down || it.upgraded >= revision);
+                match old.slots().find(|slot| !has_stopped(slot)) {
+                    Some(slot) => wait_for(slot, old),
+                    None => Some(UpgradeStep::Transfer),
+                }
+            }
             Stage::Drain => {
                 if let Some(slot) = old.slots().find(|slot| is_lost(slot)).or_else(|| view.restarted_while_draining()) {
                     return lost(slot);
@@ -290,7 +320,7 @@ impl Upgrades {
                 }
             }
             Stage::Transfer => {
-                if let Some(slot) = view.lost_old_slot() {
+                if let Some(slot) = view.lost_old_slot().filter(|_| !view.has_shadow) {
                     return lost(slot);
                 }
                 match view.first_without(new, |it| it.upgraded >= revision) {
@@ -380,6 +410,7 @@ mod tests {
             let (state, name) = (&self.history.state, topology("words"));
             let standby = state.standby(&name).unwrap();
             let view = UpgradeView {
+                has_shadow: false,
                 standby,
                 topology: state.topology(&name).unwrap(),
                 is_migrating: self.moving,

@@ -124,6 +124,7 @@ impl State {
             Command::Registry(command) => self.change_registry(command),
             Command::SwapCell(swap) => self.swap_cell(swap),
             Command::ReplaceCell(replacement) => self.replace_cell(replacement),
+            Command::MoveShadow(shadow) => self.move_shadow(shadow),
             Command::RewindClock(to) => self.rewind_clock(*to),
             Command::CreateToken(token) => self.create_token(token, &[]),
             Command::RevokeToken(id) => self.revoke_token(*id),
@@ -188,6 +189,7 @@ impl Command {
             | Self::Scale(_)
             | Self::SwapCell(_)
             | Self::ReplaceCell(_)
+            | Self::MoveShadow(_)
             | Self::RewindClock(_)
             | Self::RaiseLevel(_)
             | Self::BeginEpoch(_)

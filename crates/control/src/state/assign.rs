@@ -82,7 +82,9 @@ impl State {
     fn apply_assignment(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
         // A lost slot cannot transfer its state, so roll back an upgrade that is draining or transferring.
         let lost = self.standby(name).filter(|standby| matches!(standby.stage, Stage::Drain | Stage::Transfer));
-        let lost = lost.and_then(|_| self.topologies.get(name)?.slots().next().cloned());
+        // A shadow takes the state from checkpoints.
+        let lost =
+            lost.filter(|_| !self.has_shadow(name)).and_then(|_| self.topologies.get(name)?.slots().next().cloned());
         let mut event_kinds = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
         let had = self.slots_of(name);
         let Some(deployed) = self.topologies.get_mut(name) else { return event_kinds };

@@ -20,6 +20,7 @@ mod restore;
 mod rollouts;
 mod scaling;
 mod secrets;
+mod shadows;
 mod tokens;
 mod topologies;
 mod upgrades;

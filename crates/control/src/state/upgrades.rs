@@ -289,7 +289,7 @@ impl State {
         Ok((Reply::Done, what.into_iter().collect()))
     }
 
-    fn next_stage(&mut self, name: &TopologyName, stage: Stage) {
+    pub(super) fn next_stage(&mut self, name: &TopologyName, stage: Stage) {
         let (revision, now) = (self.revision, self.now);
         if let Some(standby) = self.upgrades.standbys.get_mut(name) {
             (standby.stage, standby.since, standby.since_at) = (stage, revision, now);

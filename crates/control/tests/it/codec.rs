@@ -62,13 +62,14 @@ fn there_is_a_sample_of_each_kind_of_command() {
         samples::level_7(),
         samples::level_8(),
         samples::level_13(),
+        samples::level_14(),
         crate::registry::samples(),
     ]
     .iter()
     .flatten()
     .map(samples::kind)
     .collect();
-    assert_eq!(kinds.len(), 34);
+    assert_eq!(kinds.len(), 35);
 }
 
 #[test]
@@ -115,6 +116,12 @@ fn commands_of_level_12_keep_their_encoding() {
 
     assert_eq!(command.level(), FeatureLevel::new(12));
     matches_golden("commands-12.txt", vec![Log::new().envelope(command)]);
+}
+
+#[test]
+fn commands_of_level_14_keep_their_encoding() {
+    let mut log = Log::new();
+    matches_golden("commands-14.txt", samples::level_14().into_iter().map(|command| log.envelope(command)).collect());
 }
 
 #[test]

@@ -110,7 +110,7 @@ test("a pipeline is created, edited and restarted", async ({ page, context, clus
   await expect(page.getByText("This topology does not exist")).toBeVisible();
 });
 
-test("an edit that does not fit the state is rebuilt", async ({ page, context, cluster }) => {
+test("a rebuild that would not repeat its values must be chosen", async ({ page, context, cluster }) => {
   test.slow();
   const dialog = page.getByRole("dialog");
   const apply = dialog.getByRole("button", { name: "Apply", exact: true });
@@ -125,7 +125,7 @@ test("an edit that does not fit the state is rebuilt", async ({ page, context, c
   await page.goto(`${cluster.url}/#/topologies/sales`);
   await page.getByRole("link", { name: "Edit", exact: true }).click();
   await expect(editor).toHaveValue(SALES);
-  await editor.fill(SALES.replace("sum(amount)", "sum(amount * 2)"));
+  await editor.fill(SALES.replace("sum(amount)", "sum(amount * 2)").replace("GROUP", "WHERE random() < 1 GROUP"));
   await page.getByRole("button", { name: "Review", exact: true }).click();
   await expect(dialog.getByRole("alert")).toContainText("--rebuild");
   await expect(apply).toBeDisabled();

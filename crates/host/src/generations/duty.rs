@@ -22,7 +22,7 @@ pub(super) fn layout(placement: &Placement) -> Placement {
 }
 
 /// Returns `true` if both placements run the same executors in the same slots.
-fn same_layout(one: &Placement, other: &Placement) -> bool {
+pub(super) fn same_layout(one: &Placement, other: &Placement) -> bool {
     let executors = |placement: &Placement| {
         layout(placement).slots.into_iter().map(|(slot, peer)| (slot, peer.executors)).collect::<Vec<_>>()
     };
@@ -54,6 +54,19 @@ impl<'a> Role<'a> {
             Some(_) | None => Self::Idle,
         }
     }
+}
+
+/// Returns the layout of a rebuild's shadow, if the slot `own` must coordinate it.
+///
+/// The sources of an inactive topology read nothing, so its rebuild waits until after the switch.
+pub(super) fn shadow_layout(wanted: &Wanted, own: &SlotId) -> Option<Placement> {
+    let is_prepared = wanted.placement.step() == Some(Step::Prepare) && layout(&wanted.placement).slots.is_empty();
+    if !is_prepared || !wanted.active {
+        return None;
+    }
+
+    let prepared = layout(&wanted.placement.other_side());
+    (coordinator(&prepared) == Some(own)).then_some(prepared)
 }
 
 /// The effect of a new desired state on a running generation.
@@ -144,6 +157,17 @@ pub(super) mod tests {
         assert_eq!(Role::of(&taking, &slot(2), Revision::ZERO), Role::Trial(STEP, &[]));
         assert_eq!(Role::of(&taking, &slot(3), Revision::ZERO), Role::Idle);
         assert_eq!(Role::of(&taking, &slot(2), STEP), Role::Idle);
+    }
+
+    #[test]
+    fn a_shadow_runs_only_before_the_switch_of_an_active_version() {
+        let prepared = wanted(moving(Step::Prepare, &[], &[2, 3]), None);
+        assert_eq!(shadow_layout(&prepared, &slot(2)).map(|it| it.slots.len()), Some(2));
+        assert_eq!(shadow_layout(&prepared, &slot(3)), None);
+        assert_eq!(shadow_layout(&Wanted { active: false, ..prepared }, &slot(2)), None);
+
+        assert_eq!(shadow_layout(&wanted(moving(Step::Prepare, &[0, 1], &[2, 3]), None), &slot(2)), None);
+        assert_eq!(shadow_layout(&wanted(moving(Step::Switch, &[2, 3], &[]), None), &slot(2)), None);
     }
 
     #[test]

@@ -29,13 +29,15 @@ use crate::{Part, Wanted};
 
 /// The longest that a migration or an upgrade waits for the last checkpoint. Masters undo an upgrade after 20 s.
 const HANDOVER: Duration = Duration::from_secs(15);
+/// The same limit while a sink keeps rows back.
+const HANDOVER_WITH_BACKLOG: Duration = Duration::from_secs(1);
 /// The longest wait for slots to close their components after the last checkpoint.
-const CLOSING: Duration = Duration::from_secs(4);
+pub(super) const CLOSING: Duration = Duration::from_secs(4);
 /// After this many failures without a commit, an upgrade goes ahead without a last checkpoint.
 const FAILING: u32 = 3;
 
 /// The slot's latest desired state, or `None` once its process is stopping.
-type Orders = watch::Receiver<Option<Wanted>>;
+pub(super) type Orders = watch::Receiver<Option<Wanted>>;
 
 /// The end of a generation that did not fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,7 +73,12 @@ impl Lead {
         loop {
             let current = orders.borrow_and_update().clone();
             let Some(wanted) = current else { pending::<Infallible>().await };
-            let (own, upgraded) = (&self.context.setup.membership.own, self.status.borrow().upgraded);
+            if self.lead_shadow(&wanted, &mut orders).await {
+                continue;
+            }
+
+            let own = &self.context.setup.membership.own;
+            let upgraded = self.status.borrow().upgraded;
             // Keep the first step of a kill. The leader sends a new step when it shortens the wait, which must not
             // cause another final checkpoint.
             killed_at = if let Some(Part::Rest(step)) = wanted.part { killed_at.or(Some(step)) } else { None };
@@ -106,14 +113,14 @@ impl Lead {
     }
 
     /// Records that this slot has no more work in an upgrade step.
-    fn complete(&self, step: Option<Revision>) {
+    pub(super) fn complete(&self, step: Option<Revision>) {
         self.status.send_modify(|status| {
             status.upgraded = step.unwrap_or(status.upgraded);
             status.step_down();
         });
     }
 
-    fn wait_for(&self, reason: String, unanswered: Option<&SlotId>) {
+    pub(super) fn wait_for(&self, reason: String, unanswered: Option<&SlotId>) {
         self.status.send_if_modified(|status| {
             status.wait_for(reason, unanswered.cloned());
             // Do not notify watchers: the reason appears only in metrics, so no heartbeat is needed.
@@ -135,7 +142,7 @@ impl Lead {
             started = self.start(&layout, wanted.placement.step() == Some(Step::Switch)) => started,
         };
         let outcome = match started {
-            Ok(started) => self.supervise(started, &layout, orders).await,
+            Ok(started) => Box::pin(self.supervise(started, &layout, orders)).await,
             Err(failure) => Err(failure),
         };
         self.status.send_modify(|status| status.end(outcome.as_ref().err().cloned()));
@@ -160,7 +167,7 @@ impl Lead {
     }
 
     /// Returns the layout of a placement, with this slot's own address, which the orders may not have yet.
-    fn layout(&self, placement: &Placement) -> Placement {
+    pub(super) fn layout(&self, placement: &Placement) -> Placement {
         let (setup, mut layout) = (&self.context.setup, duty::layout(placement));
         if let Some(own) = layout.slots.get_mut(&setup.membership.own) {
             own.address = Some(setup.address.clone());
@@ -172,18 +179,34 @@ impl Lead {
     async fn start(&self, layout: &Placement, is_moving: bool) -> Result<Started, Failure> {
         let Context { setup, storage, .. } = &*self.context;
         let topology = setup.program.topology();
+        let version = setup.version.get();
+        let (senders, receivers) = self.open_sessions(layout, is_moving).await;
+
+        let trial = takeover::retry(async || Ok(storage.trial(version).await?)).await?;
+        let mut claim = checkpoint::claim(storage, topology, self.token(layout)).await?;
+        takeover::retry(async || Ok(claim.take_head_start(storage, topology, version).await?)).await?;
+        Ok(Started { claim, senders, receivers, trial })
+    }
+
+    /// Returns the fencing token with which this process claims generations.
+    pub(super) fn token(&self, layout: &Placement) -> u128 {
+        u128::from(layout.version.get()) << 64 | u128::from(self.context.setup.membership.incarnation.get())
+    }
+
+    pub(super) async fn open_sessions(&self, layout: &Placement, is_moving: bool) -> (Senders, Receivers) {
+        let topology = self.context.setup.program.topology();
         if layout.slots.values().flat_map(Peer::tasks).count() < usize::from(topology.task_count()) {
             self.wait_for("executors that have no slot".to_owned(), None);
             return pending().await;
         }
+
         let since = self.status.borrow().waiting.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         let patient_until = is_moving.then(|| since + HANDOVER);
         let waiting = |slot: &SlotId, cause: &str| self.wait_for(format!("slot {slot} ({cause})"), Some(slot));
-        let (senders, receivers) = gather((&self.context, &self.gate), layout, patient_until, waiting).await;
+        let sessions = gather((&self.context, &self.gate), layout, patient_until, waiting).await;
+
         self.wait_for("the checkpoint store".to_owned(), None);
-        let token = u128::from(layout.version.get()) << 64 | u128::from(setup.membership.incarnation.get());
-        let trial = takeover::retry(async || Ok(storage.trial(setup.version.get()).await?)).await?;
-        Ok(Started { claim: checkpoint::claim(storage, topology, token).await?, senders, receivers, trial })
+        sessions
     }
 
     /// Runs a claimed generation until it fails, or a new desired state ends it.
@@ -250,19 +273,25 @@ impl Lead {
                     // A kill waits for the commit without a limit.
                     Verdict::Close if matches!(wanted.part, Some(Part::Rest(_))) => stop(),
                     Verdict::Close | Verdict::Move => {
-                        deadline.get_or_insert_with(|| Instant::now() + HANDOVER);
+                        deadline.get_or_insert_with(|| Instant::now() + self.handover_limit());
                         stop();
                     }
                 }
             }
             changed(orders, deadline).await;
         }
-        tracing::warn!("the last checkpoint took more than {HANDOVER:?}; continuing from the one before");
+        tracing::warn!("the last checkpoint has taken too long; continuing from the one before");
         Outcome::TimedOut
     }
 
+    /// Returns the time that a generation's last checkpoint may take. It waits for every target, even one that is down.
+    fn handover_limit(&self) -> Duration {
+        let has_backlog = self.status.borrow().running.as_ref().is_some_and(|handle| handle.stats().has_backlog);
+        if has_backlog { HANDOVER_WITH_BACKLOG } else { HANDOVER }
+    }
+
     /// Passes the slots' reports to the coordinator, until one of them fails.
-    async fn relay(
+    pub(super) async fn relay(
         &self,
         receivers: &mut Receivers,
         layout: &Placement,
@@ -337,7 +366,7 @@ impl Lead {
     }
 
     /// Reports the result of a trial. Returns the pause before the next, or `None` to wait for new orders.
-    fn judge(&self, step: Revision, tried: Result<(), Failure>) -> Option<Duration> {
+    pub(super) fn judge(&self, step: Revision, tried: Result<(), Failure>) -> Option<Duration> {
         match tried {
             Ok(()) => self.complete(Some(step)),
             Err(failure) if failure.origin == Origin::Peer => return Some(duty::backoff(2, true)),
@@ -351,7 +380,7 @@ impl Lead {
 }
 
 /// Waits for a new desired state, or until the deadline.
-async fn changed(orders: &mut Orders, deadline: Option<Instant>) {
+pub(super) async fn changed(orders: &mut Orders, deadline: Option<Instant>) {
     tokio::select! {
         biased;
         Ok(()) = orders.changed() => {}

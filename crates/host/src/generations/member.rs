@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::duty;
 use super::gate::{Admitted, Gate};
 use super::messages::{Start, ToCoordinator, ToMember, encode, receive};
 use super::totals::Totals;
@@ -241,7 +242,14 @@ impl Run {
     async fn serve(self, admitted: Admitted) -> Option<Session> {
         let Admitted { session: Session { sender, mut receiver }, coordinator: _live } = admitted;
         let ToMember::Start(start) = receive(&mut receiver).await? else { return None };
-        let participant = Participant::new(self.context.storage.store().clone(), start.generation.clone());
+        let mut generation = start.generation.clone();
+        // One slot adopts the records that a shadow has rejected.
+        if duty::coordinator(&start.placement) != Some(&self.context.setup.membership.own) {
+            generation.forget_rejected();
+        }
+
+        let participant = Participant::new(self.context.storage.store().clone(), generation);
+        let is_shadow = start.generation.is_shadow;
         let (commands, received) = mpsc::channel(Session::CAPACITY);
         let (reporter, mut reports) = mpsc::channel(Session::CAPACITY);
         let work = async {
@@ -269,7 +277,10 @@ impl Run {
             loop {
                 match receive(&mut receiver).await? {
                     ToMember::Command(command) => {
-                        self.progress.send_if_modified(|it| std::mem::replace(it, Progress::Running) != *it);
+                        // A shadow opens no sink, so it must not pass for a version that runs.
+                        if !is_shadow {
+                            self.progress.send_if_modified(|it| std::mem::replace(it, Progress::Running) != *it);
+                        }
                         commands.send(command).await.ok()?;
                     }
                     ToMember::Finished => _ = self.progress.send_replace(Progress::Finished),
@@ -312,7 +323,9 @@ impl Run {
         let _ = self.joined.try_send(Box::new(slot));
         if !start.trial {
             linked.await;
-            tracing::info!(generation = start.generation.number, "running");
+            if !start.generation.is_shadow {
+                tracing::info!(generation = start.generation.number, "running");
+            }
         }
         Report::Ready
     }

@@ -13,6 +13,8 @@ mod held;
 mod lead;
 mod member;
 mod messages;
+mod rounds;
+mod shadow;
 mod slot_sessions;
 mod status;
 mod takeover;
@@ -151,6 +153,7 @@ impl Generations {
                 component.stopped = true;
             }
         }
-        v1::SlotStats { checkpoints: self.status.borrow().stats(), ..stats }
+        let status = self.status.borrow();
+        v1::SlotStats { checkpoints: status.stats(), shadow: status.shadow_stats(), ..stats }
     }
 }

@@ -11,12 +11,17 @@ use squall_types::Message;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId};
 use tokio::time::Instant;
 
+use super::rounds::Rounds;
+
 /// The longest cause that is reported. The slot's log has the rest.
 const MAX_CAUSE_BYTES: usize = 1 << 10;
 /// Component failures that are less than this far apart form a streak.
 const STREAK_GAP: Duration = Duration::from_secs(30);
 /// The length at which a streak is reported as a failure loop.
 const LOOPING: u32 = 3;
+
+/// A shadow reports a wait from this length on.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// The origin of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +121,8 @@ pub(super) struct Status {
     /// The slot that has not accepted its session, if that is the reason.
     unanswered: Option<SlotId>,
     pub running: Option<CoordinatorHandle>,
+    /// Set while the slot coordinates a shadow.
+    pub shadow: Option<Rounds>,
     /// The statistics of the last generation that ended.
     earlier: Option<CheckpointStats>,
     failures: Failures,
@@ -154,6 +161,14 @@ impl Status {
         (self.leads, self.waiting, self.earlier, self.failures, self.streak) = Default::default();
     }
 
+    /// Forgets the rounds of a shadow, whose statistics must not pass for those of the version.
+    pub(super) fn end_shadow(&mut self) {
+        if self.shadow.take().is_some() {
+            self.step_down();
+            self.rollbacks = 0;
+        }
+    }
+
     /// Records the reason why the next generation has not started yet.
     pub(super) fn wait_for(&mut self, reason: String, unanswered: Option<SlotId>) {
         self.unanswered = unanswered;
@@ -163,7 +178,11 @@ impl Status {
     }
 
     fn checkpoints(&self) -> Option<CheckpointStats> {
-        self.running.as_ref().map(CoordinatorHandle::stats).or_else(|| self.earlier.clone()).filter(|_| self.leads)
+        self.running
+            .as_ref()
+            .map(CoordinatorHandle::stats)
+            .or_else(|| self.earlier.clone())
+            .filter(|_| self.leads && self.shadow.is_none())
     }
 
     /// Returns the coordinator's warnings.
@@ -171,15 +190,30 @@ impl Status {
         self.checkpoints().map_or_default(|stats| stats.warnings().collect())
     }
 
+    /// Returns the progress of the shadow that this slot coordinates.
+    pub(super) fn shadow_stats(&self) -> Option<v1::ShadowStats> {
+        let running = self.running.as_ref().and_then(|handle| handle.stats().replay);
+        let mut stats = self.shadow.as_ref()?.stats(running);
+
+        if let Some(failure) = self.failures().last {
+            stats.problem = failure.public_cause;
+        } else if let Some((_, reason)) = self.waiting.as_ref().filter(|(since, _)| since.elapsed() >= LONG_WAIT) {
+            stats.problem = format!("waiting for {reason}");
+        }
+        Some(stats)
+    }
+
     /// Returns the statistics, if this slot is the coordinator.
     pub(super) fn stats(&self) -> Option<v1::CheckpointStats> {
-        let mut stats = self.leads.then(|| v1::CheckpointStats { rollbacks: self.rollbacks, ..Default::default() })?;
+        let leads = self.leads && self.shadow.is_none();
+        let mut stats = leads.then(|| v1::CheckpointStats { rollbacks: self.rollbacks, ..Default::default() })?;
         if let Some(latest) = self.checkpoints() {
             (stats.number, stats.generation, stats.bytes) = (latest.checkpoint, latest.generation, latest.bytes);
             (stats.duration_ms, stats.pause_ms) = (millis(latest.duration), millis(latest.pause));
             stats.age_ms = latest.committed_at.map_or(0, |at| millis(at.elapsed()));
             stats.idle = latest.idle;
             stats.rebuild = latest.rebuild;
+            stats.history = latest.history.into_iter().collect();
             stats.late = latest.late.unwrap_or_default();
         }
         if let Failures { count, last: Some(last), .. } = self.failures() {

@@ -115,7 +115,8 @@ fn problems(deployed: &Deployed, reports: &[&ComponentReport]) -> Vec<v1::Concer
             red(subject, codes::COMPONENT_FAILED, format!("{who} failed: {cause}"), next_step)
         } else {
             let next_step = format!("fix the cause; the component keeps retrying; {logs}");
-            amber(subject, codes::COMPONENT_PROBLEM, format!("{who} has a problem: {cause}"), next_step)
+            let code = if report.has_backlog { codes::SINK_BACKLOG } else { codes::COMPONENT_PROBLEM };
+            amber(subject, code, format!("{who} has a problem: {cause}"), next_step)
         }
     };
     problems.into_iter().map(concern).collect()
@@ -254,7 +255,7 @@ mod tests {
 
     fn report(component: &str, task_times: Vec<v1::TaskTime>, problem: Option<v1::TaskProblem>) -> ComponentReport {
         let (topology, component) = ("words".to_owned(), component.to_owned());
-        ComponentReport { slot: slot("w1", 0), topology, component, task_times, problem }
+        ComponentReport { has_backlog: false, slot: slot("w1", 0), topology, component, task_times, problem }
     }
 
     /// Returns the issues and the explanation of a running topology with these reports.

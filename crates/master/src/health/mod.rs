@@ -16,6 +16,7 @@ pub(crate) mod progress;
 pub(crate) mod rejected;
 mod restored;
 pub(crate) mod rollouts;
+pub(crate) mod shadows;
 pub(crate) mod shortfall;
 mod silence;
 pub(crate) mod symptoms;
@@ -70,6 +71,7 @@ pub(crate) fn topology_issues(
     concerns.extend(progress::tuples(state, view, only));
     for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
         concerns.extend(silence::concern(topology, view));
+        concerns.extend(shadows::concern(state, view, topology));
         concerns.extend(dropped::saved(state, topology, sees_rows));
         concerns.extend(dropped::kept(state, topology, view.progress_of(topology)));
         concerns.extend(rejected::concerns(state, topology));

@@ -162,6 +162,7 @@ mod tests {
     fn view(number: u64, failures: u32, with_problem: Option<&str>) -> View {
         let stats = v1::CheckpointStats { generation: 1, number, failures, ..v1::CheckpointStats::default() };
         let report = |component: &str| ComponentReport {
+            has_backlog: false,
             slot: slot("w", 0),
             topology: "words".to_owned(),
             component: component.to_owned(),

@@ -320,6 +320,7 @@ impl Shell {
             roots: self.stats.roots(now),
             components: self.stats.components(now),
             checkpoints: self.stats.checkpoints(now),
+            shadows: self.stats.shadows(now),
             progress: self.stats.progress(now),
             applied: self.applied.snapshot(now),
             clocks: self.core.clock_issues(),

@@ -29,10 +29,11 @@ impl View {
             checkpoints,
             // Its hot keys are left out when it is described.
             scaling: _,
-            // These have no text from a slot.
+            // These have no text from a slot that could quote a row.
             daemons: _,
             certificates: _,
             result_servers: _,
+            shadows: _,
             shortfalls: _,
             rejected: _,
             tickets: _,
@@ -130,6 +131,7 @@ mod tests {
         let stats = v1::CheckpointStats { last_error: ROW.to_owned(), ..Default::default() };
         view.checkpoints.push(CheckpointReport { slot: slot("w", 0), topology: "t".to_owned(), stats });
         view.components.push(ComponentReport {
+            has_backlog: false,
             slot: slot("w", 0),
             topology: "t".to_owned(),
             component: "out".to_owned(),

@@ -115,6 +115,7 @@ impl Stats {
                 component: it.component.clone(),
                 task_times: it.task_times.clone(),
                 problem: it.problem.clone(),
+                has_backlog: it.gauges.get(squall_proto::live::DETACHED_METRIC).is_some_and(|tasks| *tasks > 0),
             }));
         }
         reports
@@ -127,6 +128,12 @@ impl Stats {
             Some(CheckpointReport { slot: slot.clone(), topology: sample.stats.topology.clone(), stats })
         };
         self.0.iter().filter(|(_, it)| now.duration_since(it.at) < MAX_AGE).filter_map(report).collect()
+    }
+
+    /// Returns the recent reports of the coordinators of shadows.
+    pub(crate) fn shadows(&self, now: Instant) -> BTreeMap<SlotId, v1::ShadowStats> {
+        let recent = self.0.iter().filter(|(_, it)| now.duration_since(it.at) < MAX_AGE);
+        recent.filter_map(|(slot, sample)| Some((slot.clone(), sample.stats.shadow.clone()?))).collect()
     }
 
     /// Returns the metrics of these slots. Samples from slots that a topology has left are ignored.

@@ -24,10 +24,12 @@ pub(crate) struct ComponentReport {
     pub component: String,
     pub task_times: Vec<v1::TaskTime>,
     pub problem: Option<v1::TaskProblem>,
+    /// Whether it is a sink that keeps its rows back, so that the other outputs go on.
+    pub has_backlog: bool,
 }
 
 /// The checkpoint statistics that a topology's coordinator has recently reported.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CheckpointReport {
     pub slot: SlotId,
     pub topology: String,
@@ -78,6 +80,8 @@ pub(crate) struct View {
     pub bucket: Option<v1::Concern>,
     /// The coordinators of topologies with checkpoints.
     pub checkpoints: Vec<CheckpointReport>,
+    /// The progress of rebuilds beside a running version, by their coordinator.
+    pub shadows: BTreeMap<SlotId, v1::ShadowStats>,
     /// Rules that the last plan broke.
     pub violations: Vec<String>,
     /// Executors that cannot leave a draining worker.

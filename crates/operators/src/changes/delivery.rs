@@ -13,7 +13,9 @@ use squall::{
     BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
     Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
+use squall_component::api::rebuild;
 use squall_state::IndexMemory;
+pub use squall_types::topology::rebuild::DELETED;
 
 use super::WEIGHT;
 use super::batch::split_weight;
@@ -22,8 +24,6 @@ use super::pending::{Pending, row_bytes};
 use crate::builtin::{self, Builtin};
 use crate::values::Concatenated;
 
-/// The field that is `true` if a row of [`Delivery::Upserts`] deletes its key.
-pub const DELETED: &str = "squall.deleted";
 /// The field that is `c`, `u` or `d` if a row of [`Delivery::Log`] is created, updated or deleted.
 pub const OP: &str = "squall.op";
 /// The field that holds the previous values of an updated row of [`Delivery::Log`], as a list.
@@ -135,6 +135,8 @@ struct DeliveryBolt {
     spilled: BTreeSet<u16>,
     /// The progress in emitting the first of those groups.
     drain: Drain,
+    /// Whether barriers leave the changes in the state store, because their reader does not run in this shadow.
+    holds_changes: bool,
 }
 
 impl DeliveryBolt {
@@ -330,8 +332,9 @@ impl Builtin for DeliveryBolt {
             pending: Pending::default(),
             emitted: 0,
             borrowed: Vec::new(),
-            spilled: BTreeSet::new(),
+            spilled: rebuild::held_groups(context).filter(|_| state.is_some()).collect(),
             drain: Drain::default(),
+            holds_changes: rebuild::holds_changes(context),
         })
     }
 
@@ -354,7 +357,9 @@ impl Builtin for DeliveryBolt {
             return self.deliver(out);
         }
 
-        if out.is_at_barrier() && self.spilled.is_empty() {
+        if out.is_at_barrier() && self.holds_changes {
+            self.spill(out)?;
+        } else if out.is_at_barrier() && self.spilled.is_empty() {
             self.emit_pending(out);
         } else if out.is_at_barrier() {
             self.emit_spilled(out)?;

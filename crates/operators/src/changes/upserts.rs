@@ -3,17 +3,17 @@
 //! A source often knows only the key of a deleted row and the new values of an updated one. A keyed bolt therefore
 //! stores each key's row, so that it can retract it.
 
-use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use squall::metrics::Counter;
 use squall::{
     BoltContext, BoltDeclarer, CHANGE, Change, Collector, Declarer, KeyGroup, OnError, Result, StreamHandle,
     TopologyBuilder, Tuple, Value, ValueState, Work,
 };
-use squall_component::api::rebuild::{self, Mode};
+use squall_component::api::rebuild;
 use squall_sql::physical::{VERSION_COLUMNS, VERSIONS};
-use squall_types::topology::key_groups_of_task;
+use squall_state::{Changed, Scope as _};
 
 use super::drain::Drain;
 use super::held::{Held, Stored};
@@ -161,10 +161,11 @@ struct UpsertBolt {
     versions: Option<Versions>,
     /// The counter of records, and those that have not been added to it.
     records: Option<(Counter, u64)>,
-    /// The key groups whose stored rows a rebuild has yet to get.
-    unsent: Range<u16>,
-    /// The last key of the first such group that it has got.
+    /// The last key that a rebuild has got, inside a key group.
     last_sent: Option<Vec<Value>>,
+    /// In a shadow, the time for which it emits stored rows at one barrier, and the end of that time.
+    slice: Option<Duration>,
+    slice_end: Option<Instant>,
 }
 
 impl UpsertBolt {
@@ -313,20 +314,32 @@ impl UpsertBolt {
         Ok(false)
     }
 
-    /// Emits the next page of stored rows. The source sends no change until all are emitted.
-    fn emit_stored(&mut self, out: &mut Collector<'_>) -> Result {
-        out.set_key_group(KeyGroup::new(self.unsent.start));
-        let mut keys = self.rows.keys_in_group(out, self.last_sent.as_deref())?;
+    /// Emits the next page of the stored rows that a rebuild lacks. Returns `false` if the barrier may pass.
+    ///
+    /// The source sends no change until all are emitted.
+    fn emit_stored(&mut self, out: &mut Collector<'_>) -> Result<bool> {
+        let Some(group) = out.scope().0.followed().and_then(|it| it.groups.clone().next()) else { return Ok(false) };
 
-        for key in &keys {
-            if let Some(stored) = self.rows.get(out, key)?.cloned() {
-                stored.emit(stored.copies, out);
+        if let Some(slice) = self.slice.filter(|_| self.last_sent.is_none()) {
+            let now = Instant::now();
+            if *self.slice_end.get_or_insert(now + slice) <= now {
+                self.slice_end = None;
+                return Ok(false);
             }
         }
 
-        self.last_sent = keys.pop();
-        self.unsent.start += u16::from(self.last_sent.is_none());
-        Ok(())
+        out.set_key_group(KeyGroup::new(group));
+        let mut changes = self.rows.followed_changes(out, self.last_sent.as_deref())?;
+        for Changed { before, after, .. } in &changes {
+            before.iter().for_each(|stored| stored.emit(-stored.copies, out));
+            after.iter().for_each(|stored| stored.emit(stored.copies, out));
+        }
+
+        self.last_sent = changes.pop().map(|change| change.key);
+        if let Some(followed) = out.scope().0.followed().filter(|_| self.last_sent.is_none()) {
+            followed.groups.start += 1;
+        }
+        Ok(true)
     }
 
     /// Applies a change. Returns `false` if the call must be repeated, because a truncation is not complete.
@@ -371,15 +384,6 @@ impl Builtin for UpsertBolt {
             return Err(format!("`{}` must have one task; rebalance its queries instead", table.id).into());
         }
 
-        let mut unsent = 0..0;
-        if let Some(topology) = context.topology().filter(|_| rebuild::mode(context) == Some(Mode::Stored)) {
-            unsent = key_groups_of_task(
-                topology.topology().key_groups,
-                context.tasks().try_into()?,
-                context.task_index().try_into()?,
-            );
-        }
-
         let versions = table.version_time.map(|column| context.stream(VERSIONS).map(|it| Versions::new(it, column)));
         Ok(Self {
             table: UpsertTable::clone(table),
@@ -393,8 +397,9 @@ impl Builtin for UpsertBolt {
             unmatched: Unmatched::new(context),
             versions: versions.transpose()?,
             records: table.counts_records.then(|| (context.counter("table_records"), 0)),
-            unsent,
             last_sent: None,
+            slice: rebuild::slice(context),
+            slice_end: None,
         })
     }
 
@@ -414,8 +419,7 @@ impl Builtin for UpsertBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        if out.is_at_barrier() && !self.unsent.is_empty() {
-            self.emit_stored(out)?;
+        if out.is_at_barrier() && self.emit_stored(out)? {
             out.flush_again();
         }
 

@@ -1,5 +1,7 @@
 //! Describes how each sink writes, from which a rebuild and the search for stale keys are planned.
 
+use std::collections::BTreeSet;
+
 use squall::DataType;
 use squall_connectors::facts::{self, Compares, History, SinkFacts};
 use squall_operators::Delivery;
@@ -8,7 +10,7 @@ use squall_types::topology::rebuild::{SINK_OUTPUT, SinkOutput, Writes};
 
 use super::Builder;
 use crate::connectors::AnySink;
-use crate::document::{Item, Node};
+use crate::document::Node;
 use crate::model::{Component, Kind};
 
 impl Builder<'_> {
@@ -67,7 +69,24 @@ impl Builder<'_> {
         let reconciles =
             !has_dropped_rows && writes == Writes::Upserts && is_store && connector.can_delete() && can_compare;
 
+        // Another sink could write a key that this one deletes.
+        let is_alone = match facts.compares {
+            Compares::Nothing => !self.pipeline.shares_target(sink),
+            _ => self.own_target(sink).is_some(),
+        };
+        let is_keyed = writes == Writes::Upserts
+            || writes == Writes::Versions
+                && BTreeSet::from_iter(&key) == BTreeSet::from_iter(&self.key_of(sink, connector, &facts));
+        let deletes =
+            is_keyed && connector.can_delete() && schema.is_updating() && sink.inputs.len() == 1 && !has_dropped_rows;
+        let remembers = (deletes && is_alone).then(|| {
+            let columns = key.iter().map(|column| &schema.columns[*column]);
+            let columns = Vec::from_iter(columns.map(|it| format!("{} {}", it.name, it.data_type)));
+            format!("{} by {}", facts.target.as_ref().map_or("", |it| &it.name), columns.join(", "))
+        });
+
         SinkOutput {
+            remembers,
             writes,
             is_net: delivery.is_some(),
             reconciles: self
@@ -105,7 +124,6 @@ impl Builder<'_> {
         let contains = |outer: &str, inner: &str| format!("{inner}:").starts_with(&format!("{outer}:"));
         let overlaps = others.filter_map(target).any(|other| contains(&own, &other) || contains(&other, &own));
 
-        let is_shared = self.option(sink, "shared_target").is_some_and(|node| node.item == Item::Bool(true));
-        (!overlaps && !is_shared).then_some(own)
+        (!overlaps && !self.pipeline.shares_target(sink)).then_some(own)
     }
 }

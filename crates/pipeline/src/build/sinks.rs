@@ -2,13 +2,19 @@
 
 use squall::{DEFER_SETTING, TopologyBuilder};
 use squall_connectors::registry::{DeclaredSink, OptionError};
+use squall_control::edit;
+use squall_operators::Delivery;
 use squall_operators::Pinned;
+use squall_types::topology::rebuild::BACKLOG_LIMIT;
 use squall_types::topology::settings::{EARLY_COMMIT, STAGE_AT_DESTINATION};
 
 use super::{Builder, Target};
 use crate::connectors::AnySink;
 use crate::model::{Component, Kind, Pipeline};
 use crate::plan::{Plan, Reading, Run};
+
+/// The default of `backlog`.
+const DEFAULT_BACKLOG: u64 = 256 << 20;
 
 impl Pipeline {
     /// Returns `true` if waiting output may bring a checkpoint forward.
@@ -39,6 +45,25 @@ impl Pipeline {
         }
     }
 
+    /// Prepares the sinks for the deletions of the rebuilds in a reviewed plan. Returns `true` if that changes any, so
+    /// that the topology must be built again.
+    pub fn allow_deletions(&mut self, plan: &edit::Plan) -> bool {
+        self.deleting_sinks =
+            plan.nodes.iter().filter(|node| node.adds_deleted()).map(|node| node.name.clone()).collect();
+        !self.deleting_sinks.is_empty()
+    }
+
+    /// Returns the size of the rows that a sink keeps while its target is down, or `None` if the pipeline waits for it.
+    fn backlog_of(&self, sink: &Component) -> Option<u64> {
+        let Kind::Sink { backlog, .. } = &sink.kind else { return None };
+        let is_output = |it: &&Component| matches!(it.kind, Kind::Sink { .. } | Kind::View(_) | Kind::Result(_));
+        let has_other_output = self.components.iter().filter(is_output).count() > 1;
+        let is_remote = sink.local_path().is_none() && sink.sink_facts().is_some_and(|facts| !facts.is_stdio);
+
+        let default = (has_other_output && is_remote).then_some(DEFAULT_BACKLOG);
+        backlog.or(default).filter(|bytes| *bytes > 0 && self.has_checkpoints())
+    }
+
     fn declared_sinks(&self, plan: &Plan) -> Vec<(&dyn AnySink, DeclaredSink)> {
         let sinks = self.components.iter().filter_map(|component| match &component.kind {
             Kind::Sink { connector, .. } => Some((&**connector, self.declare_sink(component, plan))),
@@ -48,7 +73,11 @@ impl Pipeline {
     }
 
     fn declare_sink(&self, sink: &Component, plan: &Plan) -> DeclaredSink {
-        let input = Reading::columns(plan.reading(sink), &self.schema_of(sink).columns);
+        let mut input = Reading::columns(plan.reading(sink), &self.schema_of(sink).columns);
+        if self.deleting_sinks.contains(&sink.id) {
+            input.extend(Delivery::Upserts.columns());
+        }
+
         let section = self.root.get(sink.section()).and_then(|section| section.get(&sink.id));
 
         let mut declared = DeclaredSink::new(&sink.id, sink.common.on_error.into(), input);
@@ -80,6 +109,10 @@ impl Builder<'_> {
             sink = sink.set(&STAGE_AT_DESTINATION, true);
         }
 
+        let is_durable = matches!(self.target, Target::Cluster | Target::Resumable | Target::Served);
+        if let Some(bytes) = self.pipeline.backlog_of(component).filter(|_| is_durable) {
+            sink = sink.set(&BACKLOG_LIMIT, bytes);
+        }
         for (from, stream) in &inputs {
             let stream = (from.as_str(), stream.as_str());
             sink = match connector.key() {

@@ -442,6 +442,12 @@ impl Checker<'_> {
         let reading = Reading::of_sink(connector.as_ref(), node, emit, &inputs);
         let reading = reading.map_err(|error| self.report(node, vec![error])).unwrap_or_default();
         self.report(node, connector.check(&Reading::columns(reading.as_ref(), &columns)));
-        Some((type_name?, Kind::Sink { connector, shared: keys?.shared, reading }))
+
+        let keys = keys?;
+        let backlog = keys.backlog.as_deref().map(squall_types::size::parse_with_unit).transpose();
+        if backlog.is_err() {
+            self.reader.problems.at(&node.span_of(["backlog"]), "expected a size with a unit, such as \"1GiB\"");
+        }
+        Some((type_name?, Kind::Sink { connector, shared: keys.shared, backlog: backlog.ok()?, reading }))
     }
 }

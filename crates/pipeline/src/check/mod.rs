@@ -261,6 +261,7 @@ impl Pipeline {
                     notes,
                     original: original.clone(),
                     file_warnings: std::mem::take(&mut remarks.warnings),
+                    deleting_sinks: Default::default(),
                     findings: Findings { clocked, clock_obstacle: None, script: remarks },
                 };
                 pipeline.validate_topology()?;

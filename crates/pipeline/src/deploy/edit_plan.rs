@@ -3,7 +3,7 @@
 use squall_control::edit::{Node, Output, Plan, Role};
 use squall_sql::physical::{Operator, Step, Window};
 use squall_types::topology::Topology;
-use squall_types::topology::rebuild::SINK_OUTPUT;
+use squall_types::topology::rebuild::{SINK_OUTPUT, Writes};
 
 use super::facts::describe_sink;
 use super::portable::is_attached;
@@ -31,6 +31,7 @@ impl Pipeline {
             waiting_sources: self.waiting_sources(),
             dialect_keys: self.topics_with_dialect_keys(),
             has_facts: true,
+            can_shadow: true,
             implies_results: !self.omits_results,
             options: Some(self.hash_of_options()),
             meaning: Some(self.hash_of_meaning()),
@@ -94,6 +95,9 @@ impl Pipeline {
 
                 let part = topology.components.iter().find(|part| part.id.as_str() == component.id);
                 node.sink = part.and_then(|part| SINK_OUTPUT.get(&part.config)).unwrap_or_default();
+                if node.sink.writes == Writes::Upserts {
+                    node.columns = self.schema_of(component).columns.iter().map(|it| it.name.clone()).collect();
+                }
 
                 let is_final = reading.as_ref().is_some_and(|it| it.is_final);
                 describe_sink(component, connector.facts(), is_final, &mut node);
@@ -199,7 +203,7 @@ impl Pipeline {
         })
     }
 
-    fn shares_target(&self, sink: &Component) -> bool {
+    pub(crate) fn shares_target(&self, sink: &Component) -> bool {
         let option = self.options_of(sink.section(), &sink.id).and_then(|options| options.get("shared_target"));
         option.is_some_and(|node| node.item == document::Item::Bool(true))
     }

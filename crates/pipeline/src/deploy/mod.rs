@@ -88,7 +88,9 @@ pub fn rebuild(config: &Config) -> Option<Result<TopologyBuilder, String>> {
 
         let build = |mut pipeline: Pipeline| {
             // The default depends on earlier versions, and on the type of a sink's file. The description has decided.
-            pipeline.settle_checkpoints(PLAN.get(config).is_some_and(|plan| plan.has_checkpoints));
+            let plan = PLAN.get(config).unwrap_or_default();
+            pipeline.settle_checkpoints(plan.has_checkpoints);
+            pipeline.allow_deletions(&plan);
             pipeline.build(portable.parallelism, Target::Cluster)
         };
         pipeline.and_then(build).map_err(|invalid| {

@@ -11,8 +11,8 @@ use crate::model::{Component, Kind, Pipeline};
 use crate::secrets::{is_secret_name, likely_secrets};
 
 /// The options of a component that affect only where and how fast it runs, and where its state is.
-pub(super) const PLACEMENT: [&str; 7] =
-    ["parallelism", "tasks", "tag", "shared", "rate", "renamed_from", "wait_for_backlog"];
+pub(super) const PLACEMENT: [&str; 8] =
+    ["backlog", "parallelism", "tasks", "tag", "shared", "rate", "renamed_from", "wait_for_backlog"];
 /// The sections that declare the parts of a pipeline.
 pub(super) const SECTIONS: [&str; 7] = ["table", "spout", "bolt", "sink", "view", "result", "function"];
 

@@ -236,7 +236,8 @@ fn a_released_total_keeps_its_state_until_it_is_reset() {
     assert!(plan.open_choices.list[0].note().contains("follow_clock = true and pass --rebuild"));
 
     let chosen = valid(&format!("{text}follow_clock = false"), &[]).plan().unwrap();
-    assert_eq!(review(&plan, &chosen, Choices::default()).unwrap().warnings(), [""; 0]);
+    let from_now_on = Choices { from_now_on: true, ..Choices::default() };
+    assert_eq!(review(&plan, &chosen, from_now_on).unwrap().warnings(), [""; 0]);
 
     let reset = valid(&text, &[]).keeping_arrival_filters(&["s".to_owned()]).unwrap();
     assert_eq!(clocked(&reset), ["q"]);

@@ -2,6 +2,7 @@
 
 mod change_rows;
 mod facts;
+mod implied;
 mod rebuilds;
 mod resets;
 mod results;
@@ -71,10 +72,11 @@ impl Version {
         Self { plan: PLAN.get(&topology.config).unwrap(), topology }
     }
 
+    /// Reviews an edit that must not be rebuilt.
     fn review(&self, text: &str, reset: &[&str]) -> Result<(Review, Self), UnsafeEdit> {
         let new = Self::of(text);
         let reset: Vec<_> = reset.iter().map(|name| (*name).to_owned()).collect();
-        let review = review(&self.plan, &new.plan, Choices { reset: &reset, ..Choices::default() })?;
+        let review = review(&self.plan, &new.plan, Choices { reset: &reset, from_now_on: true, ..Choices::default() })?;
 
         let mut description = new.topology.validate().unwrap().describe();
         review.write(&mut description);
@@ -438,8 +440,10 @@ fn the_stored_form_of_a_plan_is_fixed() {
         r#""is_stateful":true,"state_versions":{"":1472244666}},"#,
         r#"{"name":"out","role":"sink","kind":"postgres","target":"totals","database":"shop","logic":"2dd62aca543ee190","#,
         r#""inputs":["totals"],"output":"appends","state_versions":{".changes":0},"sink":{"writes":"upserts","#,
-        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false},"#,
-        r#""facts":{"repeat":"replaces"}}],"sql_revision":3,"sql_values":4,"has_facts":true,"implies_results":true}"#,
+        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false,"#,
+        r#""remembers":"totals by shop text"},"facts":{"repeat":"replaces"},"columns":["shop","total"]}],"#,
+        r#""sql_revision":3,"sql_values":4,"#,
+        r#""has_facts":true,"can_shadow":true,"implies_results":true}"#,
     );
     assert_eq!(json, expected);
 }

@@ -9,10 +9,11 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
-use squall_component::checkpoint::format::{CheckpointId, Manifest, ResultEntry, TaskEntry};
+use squall_component::checkpoint::format::{CheckpointId, Manifest, ResultEntry, ShadowEntry, TaskEntry};
 use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
 use squall_component::checkpoint::{
-    CheckpointError, Command, Outage, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry,
+    CheckpointError, Command, Outage, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, carry_rejections,
+    check_deletions, retry,
 };
 use squall_component::clock::{Clock, nanos};
 use squall_component::store::StoreError;
@@ -110,10 +111,12 @@ impl CoordinatorHandle {
             // If a checkpoint of this generation has completed, its output is committed, because the next one begins
             // only after that.
             let is_committed = stats.completed > 0 || self.0.has_committed_restored.load(Ordering::Acquire);
-            let is_safe = is_committed && [PAUSED_CAUSE, TRANSACTION_CAUSE].iter().any(|it| cause.starts_with(it));
+            let is_safe = is_committed
+                && !stats.has_backlog
+                && [PAUSED_CAUSE, TRANSACTION_CAUSE].iter().any(|it| cause.starts_with(it));
             format!("checkpoint {} is late{}: {cause}", late.number, if is_safe { OUTPUT_COMMITTED } else { "" })
         });
-        CheckpointStats { late, ..stats.clone() }
+        CheckpointStats { late, idle: stats.idle && !stats.has_backlog, ..stats.clone() }
     }
 
     fn status(&self) -> MutexGuard<'_, (CheckpointStats, Option<InProgress>)> {
@@ -168,6 +171,12 @@ pub struct Coordinator {
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
     cleanup: Cleanup,
     backlog: Backlog,
+    /// The number of the generation's first checkpoint.
+    first: u64,
+    /// The round that the next checkpoint records, in a shadow.
+    round: Option<ShadowEntry>,
+    /// Whether a sink still has output from before the latest checkpoint.
+    is_owing: bool,
 }
 
 impl Coordinator {
@@ -189,17 +198,23 @@ impl Coordinator {
             (stats.bytes, stats.duration) = (restored.bytes, Duration::from_millis(restored.duration_ms));
             (stats.warning, stats.kept) = (claim.size_warning(), claim.kept_warning());
             stats.rebuild = claim.restored().map_or(0, |manifest| manifest.rebuild);
+            stats.has_backlog = claim.restored().is_some_and(|it| it.tasks().iter().any(TaskEntry::has_backlog));
         }
+        stats.replay = claim.round().and(claim.head_start()).and_then(|it| it.manifest.replay_progress());
         let is_committed = (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty();
         let late_after = LATE_AFTER.max(interval.saturating_mul(3));
         Self {
             protocol: protocol::Coordinator::new(commands.len(), latest, nanos(interval))
                 .with_idle_interval(nanos(IDLE_INTERVAL)),
-            unassigned: Unassigned::of(claim.restored().into_iter().flat_map(Manifest::tasks)),
+            unassigned: Unassigned::of_claim(&claim, topology),
+            first: latest + 1,
+            round: claim.round().cloned(),
+            is_owing: false,
             handle: CoordinatorHandle(Arc::new(Shared {
                 status: Mutex::new((stats, None)),
                 late_after,
                 has_committed_restored: is_committed.into(),
+                request: claim.round().is_some().into(),
                 ..Shared::default()
             })),
             results: claim.restored().map_or_default(|manifest| manifest.results.clone()),
@@ -388,6 +403,10 @@ impl Coordinator {
                 self.protocol.output_waits();
                 return Ok(());
             }
+            Report::Rejected(section) => {
+                self.round.iter_mut().for_each(|round| round.rejected.push(section.clone()));
+                return Ok(());
+            }
             Report::Passed => return Ok(()),
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
@@ -407,6 +426,7 @@ impl Coordinator {
 
         // Every checkpoint of this generation follows the topology's rebuild.
         if matches!(event, Event::Committed(_))
+            && self.round.is_none()
             && self.committed.insert(participant)
             && self.committed.len() == self.commands.len()
         {
@@ -426,7 +446,7 @@ impl Coordinator {
                 self.handle.status().1 = Some(in_progress);
                 Command::Barrier { checkpoint, last }
             }
-            Action::Publish(checkpoint) => return self.publish(checkpoint).await.map(|()| None),
+            Action::Publish(checkpoint) => return self.publish(checkpoint).await,
             Action::Commit(checkpoint) => Command::Commit(checkpoint),
             Action::Close(ended) => Command::Close { finished: ended == Ended::Finished },
             Action::End(ended) => {
@@ -451,34 +471,73 @@ impl Coordinator {
     }
 
     /// Writes the manifest and swaps the head.
-    async fn publish(&mut self, number: u64) -> Result<(), CheckpointError> {
-        let ends_rebuild = self
-            .claim
-            .restored()
-            .is_some_and(|old| old.id.number + 1 == number && old.precedes_rebuild(&self.topology));
+    async fn publish(&mut self, number: u64) -> Result<Option<Ended>, CheckpointError> {
+        let is_rebuild = self.claim.restored().is_some_and(|old| old.precedes_rebuild(&self.topology));
+        let ends_rebuild = is_rebuild && number == self.first && self.round.is_none();
         if ends_rebuild && self.handle.0.stop.load(Ordering::Acquire) {
             return Err(self.abandon_rebuild().await);
         }
 
         let mut entries = std::mem::take(&mut self.entries);
         self.unassigned.carry_over(&mut entries, self.all_assigned);
+        if let Some(head_start) = self.claim.head_start().filter(|_| ends_rebuild || self.round.is_some()) {
+            carry_rejections(&mut entries, &head_start.manifest);
+        }
+
         let mut manifest = Manifest::new(CheckpointId { number, ..self.claim.next_id() }, &self.topology, entries);
         manifest.topology_version = self.topology_version;
         manifest.taken_at_ms = millis(self.clock.timestamp(self.began_ns));
         manifest.duration_ms = (self.clock.now_ns() - self.began_ns) / 1_000_000;
         let restored_version = self.claim.restored().map_or(0, |old| old.topology_version);
-        manifest.list_results(&self.topology, &self.results, restored_version, ends_rebuild);
+        if let Some(round) = &self.round {
+            manifest.shadow = Some(Box::new(round.clone()));
+        } else {
+            manifest.list_results(&self.topology, &self.results, restored_version, ends_rebuild);
+        }
         self.results.clone_from(&manifest.results);
+
+        if ends_rebuild || self.round.is_some() && !manifest.is_behind() {
+            check_deletions(&manifest, &self.topology)?;
+        }
 
         // A replay reports the positions of splits that no task has taken over yet.
         if ends_rebuild {
             self.unassigned = Unassigned::of(manifest.tasks().iter());
         }
 
-        let handle = self.handle.clone();
         self.commit(&manifest).await?;
+        self.record_commit(&manifest);
+
+        let is_owing = manifest.tasks().iter().any(|task| !task.owed.is_empty());
+        if std::mem::replace(&mut self.is_owing, is_owing) != is_owing {
+            self.broadcast(Command::Owing(is_owing)).await?;
+        }
+
+        if self.round.is_none() {
+            return Ok(None);
+        }
+        if manifest.is_behind() {
+            self.handle.request();
+            return Ok(None);
+        }
+
+        self.deletion.clear();
+        if let Ok(deleted) = timeout(LAST_DELETION, self.claim.delete_old_files()).await {
+            self.record_deletion(deleted);
+        }
+        Ok(Some(Ended::Stopped))
+    }
+
+    /// Updates the statistics and the schedule after a checkpoint has become durable.
+    fn record_commit(&mut self, manifest: &Manifest) {
+        let number = manifest.id.number;
+        let handle = self.handle.clone();
         handle.explain(usize::MAX, None);
+
         let stats = &mut handle.status().0;
+        stats.has_backlog = manifest.tasks().iter().any(TaskEntry::has_backlog) && self.round.is_none();
+        stats.replay = manifest.replay_progress();
+        stats.history = super::stats::history(manifest, &self.topology);
         (stats.checkpoint, stats.completed, stats.bytes) = (number, stats.completed + 1, manifest.bytes());
         (stats.committed_at, stats.warning) = (Some(Instant::now()), self.claim.size_warning());
         stats.duration = Duration::from_nanos(self.clock.now_ns() - self.began_ns);
@@ -508,7 +567,6 @@ impl Coordinator {
             self.backlog = Backlog::default();
             self.deletion.push(Box::pin(self.claim.delete_old_files()));
         }
-        Ok(())
     }
 
     /// Withholds the checkpoint of a rebuild until the stop times out, as it does during the replay.

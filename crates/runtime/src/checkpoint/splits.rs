@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_component::checkpoint::format::{SplitEntry, TaskEntry};
+use squall_component::checkpoint::format::{Manifest, SplitEntry, TaskEntry};
+use squall_component::checkpoint::storage::Claim;
+use squall_types::topology::Checked;
+use squall_types::topology::rebuild::{Mode, PART};
 
 /// The positions of unassigned splits are dropped once a source has more than this many.
 const MAX_UNASSIGNED: usize = 1_000;
@@ -22,6 +25,21 @@ impl Unassigned {
             unassigned.0.entry(entry.component.clone()).or_default().extend(entry.splits.clone());
         }
         unassigned
+    }
+
+    /// Starts with the splits of the checkpoints from which a generation's sources continue.
+    pub fn of_claim(claim: &Claim, topology: &Checked) -> Self {
+        let replayed = claim.head_start().map_or(&[][..], |it| it.manifest.tasks());
+        if claim.round().is_some() {
+            return Self::of(replayed.iter());
+        }
+
+        let is_computed = |task: &&TaskEntry| {
+            let component = topology.index_of_stored(&task.component).map(|index| topology.component(index));
+            component.and_then(|it| PART.get(&it.config)).is_some_and(|part| part.mode == Mode::Compute)
+        };
+        let restored = claim.restored().into_iter().flat_map(Manifest::tasks);
+        Self::of(restored.chain(replayed.iter().filter(is_computed)))
     }
 
     /// Adds the splits that are missing from `entries` to their component's first entry.

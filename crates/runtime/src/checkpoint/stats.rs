@@ -1,9 +1,14 @@
 //! The statistics of a coordinator.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use squall_component::checkpoint::format::Manifest;
 use squall_component::checkpoint::{LATE, LONG_PAUSES};
 use squall_component::health::Issue;
+use squall_types::result::SOURCE_ROWS;
+use squall_types::topology::Checked;
+use squall_types::topology::rebuild::ReplayProgress;
 use tokio::time::Instant;
 
 /// An extended interval is reported once it is at least this long and at least twice the configured interval.
@@ -44,6 +49,12 @@ pub struct CheckpointStats {
     pub idle: bool,
     /// The number of the latest rebuild that has finished, or 0.
     pub rebuild: u64,
+    /// Whether a sink has rows in the latest checkpoint that its target lacks, besides those that it has just staged.
+    pub has_backlog: bool,
+    /// The records or stored rows that a rebuild would read, for each source that knows.
+    pub history: BTreeMap<String, u64>,
+    /// The progress of the replay, in a rebuild's shadow.
+    pub replay: Option<ReplayProgress>,
     /// Describes the checkpoint in progress and the task that it waits for, if it is late.
     pub late: Option<String>,
     /// A warning that checkpoints approach the store's size limit.
@@ -54,6 +65,25 @@ pub struct CheckpointStats {
     pub extended: Option<Issue>,
     /// A warning that the deletion of old files keeps failing.
     pub cleanup: Option<Issue>,
+}
+
+/// Returns the value of [`CheckpointStats::history`] at a checkpoint.
+pub(super) fn history(manifest: &Manifest, topology: &Checked) -> BTreeMap<String, u64> {
+    let mut history = BTreeMap::new();
+
+    for component in topology.components() {
+        let tasks = manifest.tasks_of(component.stored_name());
+        let count = if SOURCE_ROWS.is_set(&component.config) {
+            tasks.iter().map(|task| task.runs.keys()).sum()
+        } else {
+            tasks.iter().flat_map(|task| task.splits.values()).flat_map(|it| &it.history).map(|it| it.records).sum()
+        };
+
+        if count > 0 {
+            history.insert(component.id.to_string(), count);
+        }
+    }
+    history
 }
 
 impl CheckpointStats {

@@ -33,12 +33,14 @@ pub struct Intake {
     senders: Vec<Arc<[TaskId]>>,
     /// The shared list of the input's senders.
     all: Arc<Senders>,
+    /// Whether its rows and watermarks belong to the rebuild of other components.
+    is_bypassed: bool,
 }
 
 impl Intake {
     /// Creates an input with the senders in `all`.
     pub fn new(schema: Arc<Schema>, all: Arc<Senders>) -> Self {
-        Self { schema, senders: all.tasks_from(0), all }
+        Self { schema, senders: all.tasks_from(0), all, is_bypassed: false }
     }
 
     #[cold]
@@ -113,6 +115,35 @@ impl Chain {
             sent_ns: 0,
             spent_ns: 0,
             turn: 0,
+        }
+    }
+
+    /// Drops the rows and watermarks of a node's input until [`end_bypass`](Self::end_bypass).
+    pub fn bypass(&mut self, node: usize, input: usize) {
+        if node == 0 {
+            self.intakes[input].is_bypassed = true;
+            return;
+        }
+
+        self.nodes[node].is_bypassed = true;
+        for child in node + 1..self.nodes.len() {
+            self.nodes[child].is_bypassed |= self.parents[child].is_some_and(|(it, _)| self.nodes[it].is_bypassed);
+        }
+    }
+
+    /// Returns `true` if an input of the head is [bypassed](Self::bypass).
+    #[inline]
+    pub fn is_bypassed(&self, input: u16) -> bool {
+        self.intakes[usize::from(input)].is_bypassed
+    }
+
+    /// Lets all nodes take their input again.
+    pub fn end_bypass(&mut self) {
+        for intake in &mut self.intakes {
+            intake.is_bypassed = false;
+        }
+        for node in &mut self.nodes {
+            node.is_bypassed = false;
         }
     }
 
@@ -249,6 +280,7 @@ impl Chain {
 
     fn rows_left(&self, node: usize) -> usize {
         let rows = match self.parents[node] {
+            Some(_) if self.nodes[node].is_bypassed => 0,
             Some((parent, stream)) => self.nodes[parent].outputs.streams[stream].rows,
             None => self.batch.as_ref().map_or(0, |batch| batch.rows),
         };
@@ -426,11 +458,15 @@ impl Chain {
 
     /// Raises a node's watermark without calling its tasks. Returns `false` if it was already that high.
     pub fn raise_watermark(&mut self, node: usize, to: Timestamp) -> bool {
-        self.run.times[node].raise(to)
+        !self.nodes[node].is_bypassed && self.run.times[node].raise(to)
     }
 
     /// Records the event-time mark that a node has received. Raising the node's watermark is a separate step.
     pub fn note_mark(&mut self, node: usize, received: Mark) {
+        if self.nodes[node].is_bypassed {
+            return;
+        }
+
         let (now, times) = (self.run.clock.timestamp(self.last_ns), &mut self.run.times[node]);
         match received {
             Mark::Floor(floor) => return times.report_floor(floor),
@@ -499,8 +535,10 @@ impl Chain {
     /// Appends a mark to every edge that leaves the chain. All earlier rows must have been flushed.
     pub fn mark(&mut self, mark: Mark) {
         for node in 0..self.nodes.len() {
-            let mark = self.mark_from(node, mark);
-            self.nodes[node].outputs.mark(mark);
+            if !self.nodes[node].is_bypassed || matches!(mark, Mark::Barrier(_)) {
+                let mark = self.mark_from(node, mark);
+                self.nodes[node].outputs.mark(mark);
+            }
         }
     }
 

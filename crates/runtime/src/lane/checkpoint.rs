@@ -8,14 +8,14 @@ use squall_component::api::{Collector, CollectorExt as _, Failure, FailureExt as
 use squall_component::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
 use squall_component::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
 use squall_component::clock::nanos;
-use squall_component::metrics::UserMetricsExt as _;
+use squall_component::metrics::{UserMetrics, UserMetricsExt as _};
 use squall_component::output::FlushPolicy;
 use squall_component::panics;
 use squall_component::program::StartError;
 use squall_component::store::StoreError;
 use squall_engine::event_time::BoltClock;
 use squall_engine::state::{StateStore, TimeDomain};
-use squall_state::{StoredError, TaskState};
+use squall_state::{Sealed, StoredError, TaskState};
 use squall_types::topology::{Checked, Keying};
 use squall_types::{Code, Mark, TaskId, Timestamp};
 use tracing::Instrument as _;
@@ -35,6 +35,8 @@ pub struct LaneCheckpoints {
     pub participant: Participant,
     pub status: Arc<LaneStatus>,
     pub topology: Arc<Checked>,
+    /// Whether the lane's thread belongs to the slot, so that it may lower its priority.
+    pub owns_thread: bool,
 }
 
 impl LaneCheckpoints {
@@ -57,6 +59,19 @@ impl LaneCheckpoints {
             index,
             ..TaskEntry::default()
         }
+    }
+
+    /// Hands the runs of a task to the participant.
+    pub(super) fn upload_runs(&self, number: u64, task: TaskId, sealed: Sealed, metrics: &UserMetrics) {
+        let interval = self.topology.topology().checkpoints.as_ref().map_or_default(|it| it.interval);
+        self.participant.report(LaneReport::Runs(Box::new(SealedTask {
+            id: self.participant.generation().id(number),
+            task,
+            entry: self.entry(task),
+            sealed,
+            allowance: (interval.as_secs_f64() * MERGED_BYTES_PER_SECOND) as usize,
+            uploaded: metrics.counter("state_uploaded_bytes"),
+        })));
     }
 
     /// Returns the error for a task that cannot be restored.
@@ -91,8 +106,8 @@ impl<H: Head> Lane<H> {
             self.chain.run.request_checkpoint = Some(Box::new(move |delay| requester.request_after(delay)));
             let reporter = participant.clone();
             self.chain.run.report_output = Some(Box::new(move || reporter.report(LaneReport::Output)));
-            self.chain.run.next_checkpoint =
-                participant.generation().manifest.as_ref().map_or(0, |it| it.id.number) + 1;
+            self.chain.run.next_checkpoint = participant.generation().first_checkpoint;
+            self.bypass_replay(checkpoints);
             self.chain.nodes.iter_mut().for_each(|node| node.participant = Some(participant.clone()));
         }
         Self { ceiling: checkpoints.as_ref().and_then(Ceiling::of), checkpoints, ..self }
@@ -121,8 +136,9 @@ impl<H: Head> Lane<H> {
             for node in 0..self.chain.nodes.len() {
                 self.restore_node(&checkpoints, node).await?;
                 self.rekey_node(&checkpoints, node).await?;
+                self.follow_old_state(&checkpoints, node).await?;
             }
-            H::restore(self, &checkpoints).inspect(|()| tracing::debug!("restored a lane"))
+            H::restore(self, &checkpoints).await.inspect(|()| tracing::debug!("restored a lane"))
         };
         let (component, task) = &checkpoints.status.head;
         let checkpoint = checkpoints.participant.generation().manifest.as_ref().map(|manifest| manifest.id.number);
@@ -136,8 +152,8 @@ impl<H: Head> Lane<H> {
 
     async fn restore_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
         let LaneCheckpoints { participant, topology, .. } = checkpoints;
-        let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
         let (component, _) = checkpoints.locate(self.chain.nodes[node].outputs.task_ids[0]);
+        let Some(manifest) = participant.generation().manifest_of(topology, component) else { return Ok(()) };
         if node > 0 || checkpoints.status.inbox.is_some() {
             // The number of tasks may have changed, so combine the saved times of all tasks. Keyed tasks take the
             // highest, because a key's closed windows must not reopen.
@@ -191,7 +207,8 @@ impl<H: Head> Lane<H> {
     /// [rekeys](squall_component::api::Hints::rekey).
     async fn rekey_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
         let LaneCheckpoints { participant, topology, .. } = checkpoints;
-        let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
+        let (component, _) = checkpoints.locate(self.chain.nodes[node].outputs.task_ids[0]);
+        let Some(manifest) = participant.generation().manifest_of(topology, component) else { return Ok(()) };
         let Chain { nodes, run, .. } = &mut self.chain;
         let Node { tasks, outputs, hints, .. } = &mut nodes[node];
         let key_groups = topology.topology().key_groups;
@@ -199,7 +216,6 @@ impl<H: Head> Lane<H> {
         for (number, (cell, hints)) in (0..).zip(tasks.iter_mut().zip(hints)) {
             let Some(rekey) = &mut hints.rekey else { continue };
             let task = cell.info.task;
-            let (component, _) = checkpoints.locate(task);
             let unreadable = |error: StoreError| checkpoints.restore_error(task, error.code(), &error);
             let failed = |cause: &dyn std::fmt::Display| checkpoints.restore_error(task, STATE_FAILED, cause);
             for index in 0..topology.tasks_of(component).count() {
@@ -220,6 +236,11 @@ impl<H: Head> Lane<H> {
         while self.progress().is_some_and(|progress| !progress.running) && !self.is_stopping() {
             self.transfer.mailbox.notified().await;
         }
+
+        // Later rounds only keep up with the input, and would never catch up on a busy machine.
+        if self.checkpoints.as_ref().is_some_and(|it| it.owns_thread && it.participant.generation().is_first_round()) {
+            super::rebuild::lower_priority();
+        }
     }
 
     /// Finishes the work that precedes a barrier, forwards the barrier and saves all tasks. Takes no rows meanwhile.
@@ -235,6 +256,9 @@ impl<H: Head> Lane<H> {
             return;
         }
         self.chain.run.next_checkpoint = number + 1;
+        if !checkpoints.participant.generation().is_shadow {
+            self.chain.end_bypass();
+        }
         for outputs in self.chain.nodes.iter().map(|node| &node.outputs) {
             outputs.tap.iter().for_each(|tap| outputs.task_ids.iter().for_each(|task| tap.barrier(*task, number)));
         }
@@ -258,7 +282,9 @@ impl<H: Head> Lane<H> {
 
             for index in 0..self.chain.nodes[node].tasks.len() {
                 let Some(state) = self.save_state(checkpoints, number, (node, index)).await else { return };
-                let task = self.chain.nodes[node].tasks[index].info.task;
+                let cell = &mut self.chain.nodes[node].tasks[index];
+                let task = cell.info.task;
+                let replay = checkpoints.pass_followed(task, &mut cell.state.stored);
                 entries.push(TaskEntry {
                     state,
                     watermark,
@@ -266,6 +292,7 @@ impl<H: Head> Lane<H> {
                     peak,
                     has_rejected,
                     emitted_until,
+                    replay,
                     ..checkpoints.entry(task)
                 });
             }
@@ -337,15 +364,7 @@ impl<H: Head> Lane<H> {
         state.stored.set_now(now);
         let sealed = guarded(state, |state| state.stored.seal())?;
         node.publish_state(index);
-        let interval = checkpoints.topology.topology().checkpoints.as_ref().map_or_default(|it| it.interval);
-        checkpoints.participant.report(LaneReport::Runs(Box::new(SealedTask {
-            id: checkpoints.participant.generation().id(number),
-            task,
-            entry: checkpoints.entry(task),
-            sealed,
-            allowance: (interval.as_secs_f64() * MERGED_BYTES_PER_SECOND) as usize,
-            uploaded: node.user_metrics.counter("state_uploaded_bytes"),
-        })));
+        checkpoints.upload_runs(number, task, sealed, &node.user_metrics);
         Ok(())
     }
 

@@ -106,7 +106,7 @@ pub trait Head: Sized {
     fn flushed(&mut self, _chain: &Chain) {}
 
     /// Restores the head's own tasks from the generation's checkpoint.
-    fn restore(_lane: &mut Lane<Self>, _checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+    async fn restore(_lane: &mut Lane<Self>, _checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
         Ok(())
     }
 

@@ -103,6 +103,8 @@ pub struct Node {
     pub(super) index: u16,
     /// The index of the next row to execute.
     pub cursor: usize,
+    /// Whether the rows of its parent belong to the rebuild of other components.
+    pub is_bypassed: bool,
     /// The number of tasks that have panicked and are not running yet.
     restarting: usize,
     /// The moving average of the time per row, in nanoseconds. Zero while unknown.
@@ -165,6 +167,7 @@ impl Node {
             hints: Vec::new(),
             spacing: None,
             holds_timers: false,
+            is_bypassed: false,
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
             emitted_until: None,

@@ -8,33 +8,34 @@ use std::sync::atomic::Ordering;
 use squall_component::api::{BoltContext, BoltContextExt as _, Failure, take_failure};
 use squall_component::clock::nanos;
 use squall_component::health::HealthReporter;
-use squall_component::metrics::UserMetricsExt as _;
+use squall_component::metrics::{Gauge, UserMetricsExt as _};
 use squall_component::output::reject::Rejecter;
 use squall_component::output::{AckBatch, FlushPolicy, NO_HEAD, Origin, StreamHandle};
-use squall_component::rejected::{RefusedRow, ResentRows, SinkKeeper};
+use squall_component::program::StartError;
+use squall_component::rejected::{RefusedRow, SinkKeeper};
 use squall_component::sink::{
-    Batching, Chunk, Link, Progress, SinkCheckpoints, SinkFactory, WRITE_AFTER_CHECKPOINT, Writer,
+    Batching, Link, Outbox, Progress, SinkCheckpoints, SinkFactory, WRITE_AFTER_CHECKPOINT, Writer,
 };
 use squall_component::source::{BacklogMeter, Shared};
 use squall_component::store::Store;
 use squall_component::task::TaskInfo;
-use squall_types::{Anchor, Batch, EdgeId, Mark, Message, Schema, TaskId, Timestamp, Value};
+use squall_state::Pool;
+use squall_types::topology::rebuild::{ADDS_DELETED, BACKLOG_LIMIT, Mode};
+use squall_types::{Anchor, EdgeId, Mark, Message, Schema, TaskId, Timestamp, Value};
 use tokio::time::sleep_until;
 
 use super::chain::Chain;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
 use super::input::BatchInput;
+use super::sink_backlog::Attachment;
+use super::sink_rows::Held;
 use crate::control::{Control, Phase};
 
 /// The lane takes rows until it holds one full batch of the sink and this many bytes more.
 const QUEUE_BYTES: usize = 8 << 20;
-/// The memory charged for a chunk in addition to its values and anchors.
-const CHUNK_OVERHEAD: usize = 256;
 /// If a commit is overdue by this much, the sink is reported as having a problem even though it has returned no error.
 const OVERDUE_NS: u64 = 10_000_000_000;
-/// The number of kept rows that a task takes at once.
-const RESENT_ROWS: usize = 1_024;
 /// The number of anchors that the rejected rows of one commit may carry together.
 const MAX_REJECT_ANCHORS: usize = 1 << 18;
 
@@ -49,31 +50,9 @@ pub struct SinkParts {
     /// Under checkpoints, the sources whose rows can wait behind this sink.
     pub(crate) sources: Vec<Arc<Shared>>,
     pub store: Arc<dyn Store>,
+    pub pool: Arc<Pool>,
     pub timeout_ns: u64,
     pub simulated: bool,
-}
-
-/// A chunk that is not committed yet.
-#[derive(Default)]
-struct Held {
-    /// The anchors of the rows. Adjacent anchors with the same root are merged.
-    anchors: Vec<Anchor>,
-    rows: usize,
-    tracked_rows: u64,
-    bytes: usize,
-    sent_ns: u64,
-    taken_ns: u64,
-}
-
-impl Held {
-    #[inline]
-    fn add(&mut self, anchor: Anchor) {
-        match self.anchors.last_mut() {
-            Some(last) if last.root == anchor.root => last.edge ^= anchor.edge,
-            _ if anchor.root.is_some() => self.anchors.push(anchor),
-            _ => {}
-        }
-    }
 }
 
 /// A prepared task.
@@ -81,26 +60,37 @@ pub(super) struct SinkTask {
     pub writer: Writer,
     pub link: Arc<Link>,
     pub limits: Batching,
-    transactional: bool,
-    held: VecDeque<Held>,
-    committed_ns: u64,
-    failed: bool,
+    pub transactional: bool,
+    /// The chunks that the writer has.
+    pub held: VecDeque<Held>,
+    /// The chunks that wait for the writer to finish a commit, so that they can still go to the outbox.
+    pub unsent: VecDeque<Held>,
+    pub attachment: Attachment,
+    /// Tells the masters that the writer's problems hold up no other output.
+    pub detached: Gauge,
+    pub committed_ns: u64,
+    pub failed: bool,
     /// Reports overdue commits and unwritten rows.
-    health: HealthReporter,
+    pub health: HealthReporter,
     /// Keeps the refused rows, if the topology does. It must learn of every chunk in `held`.
-    keeper: Option<SinkKeeper>,
+    pub keeper: Option<SinkKeeper>,
 }
 
 /// The tasks of one sink executor. The lane's chain is a single node that holds the `rejected` stream.
 pub struct SinkHead {
     input: BatchInput,
     pub(super) parts: SinkParts,
+    /// Empty in a shadow, which writes nothing.
     pub(super) tasks: Vec<SinkTask>,
-    held_bytes: usize,
+    /// One item for each task, also in a shadow.
+    pub(super) outboxes: Vec<Option<Outbox>>,
+    /// Whether the rows before the next barrier are dropped.
+    pub(super) is_muted: bool,
+    pub(super) held_bytes: usize,
     /// Measures the sink's backlog. Set if barriers must wait for this sink's commits.
-    meter: Option<BacklogMeter>,
+    pub(super) meter: Option<BacklogMeter>,
     /// The time of the next check for slow commits, while rows are held.
-    check_ns: Option<u64>,
+    pub(super) check_ns: Option<u64>,
     /// The final watermark, which is held back until the last rejected row has been emitted.
     pub(super) final_mark: Option<Mark>,
     /// Whether the tasks commit with checkpoints.
@@ -117,6 +107,8 @@ impl SinkHead {
     pub fn new(input: BatchInput, parts: SinkParts) -> Self {
         Self {
             input,
+            outboxes: parts.infos.iter().map(|_| None).collect(),
+            is_muted: parts.infos.iter().any(|info| info.rebuild.as_ref().is_some_and(|it| it.mode == Mode::Mute)),
             parts,
             tasks: Vec::new(),
             held_bytes: 0,
@@ -130,11 +122,11 @@ impl SinkHead {
         }
     }
 
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.tasks.first().is_some_and(|task| self.held_bytes >= task.limits.max_bytes.saturating_add(QUEUE_BYTES))
     }
 
-    fn check_interval_ns(&self) -> u64 {
+    pub(super) fn check_interval_ns(&self) -> u64 {
         (self.parts.timeout_ns / 8).clamp(1_000_000, 1_000_000_000)
     }
 
@@ -145,49 +137,6 @@ impl SinkHead {
         self.parts.sources.iter().for_each(|source| source.backlogs().push(meter.backlog.clone()));
     }
 
-    /// Moves the rows of a batch to the writers.
-    fn distribute(&mut self, batch: &mut Batch, chain: &Chain) {
-        let (width, now_ns) = (usize::from(batch.width), chain.now_ns());
-        self.meter.iter().for_each(|meter| meter.taken(batch.rows as usize));
-        let mut rows_of = vec![Vec::new(); self.tasks.len()];
-        (0..batch.rows as usize).for_each(|row| rows_of[usize::from(batch.route(row).task)].push(row));
-        for (index, (task, rows)) in self.tasks.iter_mut().zip(&rows_of).enumerate() {
-            for rows in rows.chunks(task.limits.max_rows.max(1)) {
-                let mut held = Held { rows: rows.len(), sent_ns: batch.sent_ns, taken_ns: now_ns, ..Held::default() };
-                let mut values = Vec::with_capacity(rows.len() * width);
-                let heap_bytes = if rows.len() == batch.rows as usize {
-                    values.append(&mut batch.values);
-                    batch.heap_bytes
-                } else {
-                    for row in rows {
-                        values.extend(batch.values[row * width..][..width].iter_mut().map(std::mem::take));
-                    }
-                    Value::release_sparse_blocks(&mut values);
-                    values.iter().map(Value::heap_bytes).sum()
-                };
-                for anchor in rows.iter().filter_map(|row| batch.anchors.get(*row)) {
-                    held.tracked_rows += u64::from(anchor.root.is_some());
-                    held.add(*anchor);
-                }
-                let more = batch.more_anchors.iter().filter(|(row, _)| rows.binary_search(&(*row as usize)).is_ok());
-                more.for_each(|(_, anchor)| held.add(*anchor));
-                let bytes = heap_bytes + size_of_val(&*values);
-                held.bytes = bytes + size_of_val(&*held.anchors) + CHUNK_OVERHEAD;
-                self.held_bytes += held.bytes;
-                self.unstaged_bytes = self.unstaged_bytes.saturating_add(bytes);
-                task.held.push_back(held);
-                if let Some(keeper) = &mut task.keeper {
-                    keeper.pass(usize::from(batch.input), &values);
-                }
-                let schema = self.parts.schemas[usize::from(batch.input)].clone();
-                task.writer.send(Chunk { schema, values, rows: rows.len(), bytes });
-            }
-            chain.nodes[0].metrics.tasks()[index].executed += rows.len() as u64;
-        }
-        let check_ns = now_ns + self.check_interval_ns();
-        self.check_ns.get_or_insert(check_ns);
-    }
-
     /// Starts the tasks' keepers. Returns `true` once all tasks may take rows.
     fn open_keepers(&mut self) -> bool {
         let mut are_open = true;
@@ -195,36 +144,6 @@ impl SinkHead {
             are_open &= keeper.open();
         }
         are_open
-    }
-
-    /// Moves the kept rows that are due to the writers. Returns `true` if any were offered.
-    fn resend(&mut self, chain: &Chain) -> bool {
-        let now_ns = chain.now_ns();
-        let mut has_taken = false;
-
-        for (index, task) in self.tasks.iter_mut().enumerate() {
-            let Some(keeper) = task.keeper.as_mut().filter(|keeper| keeper.has_offers()) else { continue };
-            has_taken = true;
-
-            for ResentRows { input, values, rows } in keeper.resend(task.limits.max_rows.clamp(1, RESENT_ROWS)) {
-                let bytes = size_of_val(&*values) + values.iter().map(Value::heap_bytes).sum::<usize>();
-                let held =
-                    Held { rows, bytes: bytes + CHUNK_OVERHEAD, sent_ns: now_ns, taken_ns: now_ns, ..Held::default() };
-                self.held_bytes += held.bytes;
-                self.unstaged_bytes = self.unstaged_bytes.saturating_add(bytes);
-                self.meter.iter().for_each(|meter| meter.taken(rows));
-
-                task.held.push_back(held);
-                task.writer.send(Chunk { schema: self.parts.schemas[input].clone(), values, rows, bytes });
-                chain.nodes[0].metrics.tasks()[index].executed += rows as u64;
-            }
-        }
-
-        if has_taken {
-            let check_ns = now_ns + self.check_interval_ns();
-            self.check_ns.get_or_insert(check_ns);
-        }
-        has_taken
     }
 
     /// Tells the spouts that their rows are waiting for the sink, so that they do not time out. Also reports overdue
@@ -237,7 +156,7 @@ impl SinkHead {
         self.check_ns = (self.held_bytes > 0).then_some(now_ns + interval_ns);
         let mut is_slow = self.is_full();
         for task in &self.tasks {
-            let Some(oldest) = task.held.front() else { continue };
+            let Some(oldest) = task.held.front().filter(|_| !task.attachment.is_detached) else { continue };
             is_slow |= now_ns - oldest.taken_ns >= interval_ns;
             let waited_ns = now_ns - oldest.taken_ns.max(task.committed_ns);
             if task.failed || task.link.progress().retrying {
@@ -256,6 +175,13 @@ impl SinkHead {
 
 impl Head for SinkHead {
     async fn prepare(lane: &mut Lane<Self>) -> Prepared {
+        if lane.head.parts.infos.iter().any(|info| ADDS_DELETED.get(&info.config) == Some(true)) {
+            lane.head.add_deleted_field();
+        }
+        if lane.checkpoints.as_ref().is_some_and(|it| it.participant.generation().is_shadow) {
+            return Ok(());
+        }
+
         for index in 0..lane.head.parts.infos.len() {
             let task = lane.new_task(index).map_err(|failure| (lane.head.parts.infos[index].clone(), failure))?;
             if let Some(SinkCheckpoints { participant, info, .. }) =
@@ -283,7 +209,9 @@ impl Head for SinkHead {
             lane.ack_committed(index).await;
         }
         lane.head.check_slow_commits(&mut lane.chain);
-        if let Some(mark) = lane.head.final_mark.take_if(|_| lane.head.held_bytes == 0) {
+        lane.follow_writers();
+        let is_written = lane.head.held_bytes == 0 && !lane.head.has_backlog();
+        if let Some(mark) = lane.head.final_mark.take_if(|_| is_written) {
             lane.pass_watermark(mark).await;
         }
         if lane.head.is_full() || lane.awaits_checkpoint() {
@@ -292,9 +220,15 @@ impl Head for SinkHead {
         if !lane.is_ready_for_rows() {
             return false;
         }
+        if lane.release_queues() {
+            return true;
+        }
+        if lane.head.is_at_limit() {
+            return false;
+        }
         if lane.head.tasks.iter().any(|task| task.keeper.as_ref().is_some_and(SinkKeeper::has_offers))
             && lane.may_resend()
-            && lane.head.resend(&lane.chain)
+            && lane.resend()
         {
             lane.checkpoints.iter().for_each(|checkpoints| checkpoints.participant.mark_changed());
             return true;
@@ -304,7 +238,7 @@ impl Head for SinkHead {
         // them.
         let is_closed = lane.head.transactional && lane.progress().is_some_and(|progress| progress.closed.is_some());
         if batch.rows > 0 && !is_closed {
-            lane.head.distribute(&mut batch, &lane.chain);
+            lane.distribute(&mut batch);
         }
         match lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox) {
             Some(mark @ Mark::Watermark(Timestamp::MAX)) => {
@@ -318,12 +252,13 @@ impl Head for SinkHead {
     }
 
     async fn idle(lane: &mut Lane<Self>, deadline_ns: Option<u64>) {
-        if lane.awaits_checkpoint() || !lane.is_ready_for_rows() {
+        if lane.awaits_checkpoint() || !lane.is_ready_for_rows() || lane.head.is_at_limit() {
             lane.block_on(std::future::pending(), deadline_ns.unwrap_or(u64::MAX)).await;
             return;
         }
         let head = &lane.head;
-        let deadline = deadline_ns.into_iter().chain(head.check_ns).min().map(|ns| lane.chain.run.clock.instant(ns));
+        let due = deadline_ns.into_iter().chain(head.check_ns).chain(head.next_follow_ns(lane.chain.now_ns()));
+        let deadline = due.min().map(|ns| lane.chain.run.clock.instant(ns));
         match deadline.filter(|_| head.is_full()) {
             Some(deadline) => tokio::select! {
                 biased;
@@ -337,12 +272,16 @@ impl Head for SinkHead {
 
     fn service(&mut self, _: &Chain, _: &Control, _: u64) {}
 
+    async fn restore(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+        lane.restore_outboxes(checkpoints).await
+    }
+
     async fn save(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints, number: u64) -> Option<HeadEntries> {
         lane.stage(checkpoints, number).await
     }
 
     fn quiesce(&mut self, _: &BTreeSet<TaskId>, _: u64) -> bool {
-        self.tasks.iter().all(|task| task.held.is_empty() || task.failed)
+        self.tasks.iter().all(|task| task.held.is_empty() && task.unsent.is_empty() || task.failed)
     }
 
     async fn release(lane: &mut Lane<Self>, _: &BTreeSet<TaskId>) -> bool {
@@ -359,7 +298,7 @@ impl Head for SinkHead {
 
 impl Lane<SinkHead> {
     /// Returns `false` while a sink with a key waits for the rows that its target lacks, which its input may replace.
-    fn is_ready_for_rows(&mut self) -> bool {
+    pub(super) fn is_ready_for_rows(&mut self) -> bool {
         if self.head.tasks.iter().all(|task| task.keeper.is_none()) {
             return true;
         }
@@ -388,6 +327,7 @@ impl Lane<SinkHead> {
         let link = Arc::new(Link {
             defers,
             published_chunks: Default::default(),
+            standing: Default::default(),
             retried: keeper.as_ref().map_or_default(SinkKeeper::retried),
             lane: self.transfer.mailbox.clone(),
             health: metrics.health(info),
@@ -402,8 +342,17 @@ impl Lane<SinkHead> {
                 schema: self.head.parts.schemas[0].clone(),
             }),
         });
-        let (writer, health) = (Writer::new(sink, link.clone()), metrics.health(info));
+        let writer = Writer::new(sink, link.clone());
+        let health = metrics.health(info);
+        let can_detach = BACKLOG_LIMIT.is_set(&info.config);
         Ok(SinkTask {
+            attachment: Attachment::new(&link),
+            detached: if can_detach {
+                metrics.summed_gauge(squall_proto::live::DETACHED_METRIC, info.task)
+            } else {
+                Gauge::default()
+            },
+            unsent: VecDeque::new(),
             writer,
             link,
             limits,
@@ -440,13 +389,16 @@ impl Lane<SinkHead> {
         }
         task.committed_ns = now_ns;
         task.health.clear();
-        let (mut anchors, mut rows) = (Vec::new(), 0);
+        let mut anchors = Vec::new();
+        let mut rows = 0;
+        let mut metered = 0;
         {
             let metrics = &mut self.chain.nodes[0].metrics.tasks()[index];
             for mut held in task.held.drain(..chunks) {
                 self.head.held_bytes -= held.bytes;
                 anchors.append(&mut held.anchors);
                 rows += held.rows as u64;
+                metered += held.metered_rows;
                 metrics.acked += held.tracked_rows;
                 metrics.process.record(now_ns.saturating_sub(held.sent_ns), held.rows as u64);
             }
@@ -454,7 +406,7 @@ impl Lane<SinkHead> {
             metrics.execute.record(busy_ns / rows.max(1), rows);
             metrics.emitted += rejected.len() as u64;
         }
-        self.head.meter.iter_mut().for_each(|meter| meter.committed(rows as usize, now_ns));
+        self.head.meter.iter_mut().for_each(|meter| meter.committed(metered, now_ns));
         self.emit_rejected(index as u16, rejected, &mut anchors).await;
         self.chain.acks.ack_all(&anchors);
         self.chain.acks.touch(now_ns);
@@ -499,12 +451,13 @@ impl Lane<SinkHead> {
     async fn abort(&mut self, index: usize, task: SinkTask) {
         task.writer.abort().await;
         let (mut rows, mut tracked) = (0, 0);
-        for held in task.held {
+        for held in task.held.into_iter().chain(task.unsent) {
             self.head.held_bytes -= held.bytes;
+            self.head.meter.iter().for_each(|meter| meter.released(held.metered_rows));
             (rows, tracked) = (rows + held.rows as u64, tracked + held.tracked_rows);
             held.anchors.iter().for_each(|anchor| self.chain.acks.fail(anchor.root, None));
         }
-        self.head.meter.iter().for_each(|meter| meter.released(rows as usize));
+
         self.chain.acks.touch(self.chain.now_ns());
         self.chain.nodes[0].metrics.tasks()[index].failed += rows;
         // With checkpoints nothing is lost, because the next generation writes these rows.

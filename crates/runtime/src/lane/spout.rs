@@ -260,7 +260,7 @@ impl Head for SpoutHead {
         }
     }
 
-    fn restore(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+    async fn restore(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
         lane.restore_sources(checkpoints)
     }
 

@@ -16,7 +16,8 @@ impl Lane<SpoutHead> {
     pub(super) fn restore_sources(&mut self, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
         let (component, _) = checkpoints.locate(self.chain.nodes[0].outputs.task_ids[0]);
         let name = checkpoints.topology.component(component).stored_name();
-        let tasks = checkpoints.participant.generation().tasks_of(name);
+        let manifest = checkpoints.participant.generation().manifest_of(&checkpoints.topology, component);
+        let tasks = manifest.map_or(&[][..], |manifest| manifest.tasks_of(name));
 
         self.head.cells.iter_mut().try_for_each(|cell| {
             cell.restore(tasks).map_err(|cause| checkpoints.restore_error(cell.task(), STATE_FAILED, &cause))

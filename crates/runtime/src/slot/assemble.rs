@@ -231,7 +231,8 @@ impl Assembler {
             Inlet::Batches(inbox) => Some(inbox.clone()),
             Inlet::Acks(_) => None,
         };
-        Some(LaneCheckpoints { status: participant.add_lane(head, inbox, lane.mailbox.clone()), participant, topology })
+        let status = participant.add_lane(head, inbox, lane.mailbox.clone());
+        Some(LaneCheckpoints { participant, status, topology, owns_thread: !self.options.one_thread })
     }
 
     /// Returns the spouts whose rows can reach a component.
@@ -283,6 +284,7 @@ impl Assembler {
             spouts: self.tracking_tasks(head.component).collect(),
             sources: sources.map(|source| self.sources.get(topology.component(source).stored_name())).collect(),
             store: self.sources.store(),
+            pool: self.state.clone(),
             timeout_ns: nanos(topology.topology().message_timeout),
             simulated: self.options.one_thread,
         }

@@ -4,6 +4,7 @@ use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::Arc;
 
+use squall_component::checkpoint::Generation;
 use squall_component::checkpoint::Participant;
 use squall_component::checkpoint::format::Manifest;
 use squall_component::program::{Program, ProgramExt as _, StartError, StartErrorExt as _};
@@ -65,7 +66,7 @@ pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>)
     });
     let control = Arc::downgrade(control);
     pool.on_full_disk(move |cause| control.upgrade().into_iter().for_each(|control| control.set_full_disk(cause)));
-    let tasks = generation.and_then(|generation| generation.manifest.as_ref()).map_or(&[][..], Manifest::tasks);
+    let tasks = Vec::from_iter(generation.into_iter().flat_map(Generation::manifests).flat_map(Manifest::tasks));
     pool.sweep(|name| tasks.iter().any(|task| task.runs.may_have_local_file(name)));
     Ok(pool)
 }

@@ -1,6 +1,7 @@
 //! Compares the store with ordered collections under random writes, checkpoints, crashes, moves and rescales.
 
 mod faults;
+mod followed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};

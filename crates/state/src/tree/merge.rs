@@ -99,6 +99,15 @@ pub(super) fn merge(sources: &mut [Source<'_>], visit: Visit<'_>) -> Result {
     Ok(())
 }
 
+/// Visits each key of some runs from `from` on, until `visit` returns `false`.
+pub(crate) fn scan_runs(runs: &[&Run], from: &[u8], visit: Visit<'_>) -> Result {
+    let mut sources = Vec::new();
+    for run in runs {
+        sources.push(Source::Run(Cursor::sequential(run, from)?));
+    }
+    merge(&mut sources, visit)
+}
+
 /// The inputs of a new run, newest first.
 pub(super) struct Inputs {
     pub pool: Arc<Pool>,

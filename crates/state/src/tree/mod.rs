@@ -23,6 +23,7 @@ use self::buffer::Buffer;
 use self::expiry::Horizons;
 use self::job::{Job, Pending};
 use self::merge::Inputs;
+pub(crate) use self::merge::scan_runs;
 use self::prefetch::Waits;
 pub use self::ranges::KeyRanges;
 pub use self::read_only::ReadOnlyMap;

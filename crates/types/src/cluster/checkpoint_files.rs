@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The cell that lists a topology's checkpoints.
 pub const HEAD_KEY: &str = "checkpoints/head";
+/// The cell that lists the checkpoints of a rebuild's shadow, in the form of a head. Its owner is the version's number.
+pub const SHADOW_KEY: &str = "checkpoints/shadow";
 /// The cell that records where a topology's checkpoints are. It exists once a version has tried to use them.
 pub const LOCATION_KEY: &str = "checkpoints/location";
 /// The cell with the oldest topology version whose checkpoints may be restored, in decimal. Only the masters write it.
@@ -33,6 +35,8 @@ pub const NEWEST_FORMAT: crate::setting::Setting<u16> = crate::setting::Setting:
 pub const FORMAT_WITH_RUNS: u16 = 5;
 /// The format of a checkpoint that has large files, or runs with an index file.
 pub const FORMAT_WITH_LARGE_FILES: u16 = 6;
+/// The format of a manifest in which a sink still owes output to its target. An earlier release would lose that output.
+pub const FORMAT_WITH_BACKLOG: u16 = 7;
 /// The prefix of the key type's description, for every table that is kept in the state store.
 pub const STORED_FORM: &str = "stored ";
 

@@ -2,6 +2,8 @@
 //!
 //! The review of an edit writes them, and slots read them. Masters store them, so their JSON names never change.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::setting::Setting;
@@ -16,6 +18,21 @@ pub const SINK_OUTPUT: Setting<SinkOutput> = Setting::new("squall.sink_output");
 /// that a later rollback to this one does not renew the permission.
 pub const DELETE_STALE: Setting<u64> = Setting::new("squall.delete_stale");
 
+/// Gives a sink the last column [`DELETED`] although its input lacks it, so that a rebuild can delete keys.
+pub const ADDS_DELETED: Setting<bool> = Setting::new("squall.adds_deleted");
+
+/// The columns that an edit has removed from the input of a sink that upserts.
+pub const DROPPED_COLUMNS: Setting<Vec<String>> = Setting::new("squall.dropped_columns");
+
+/// The size of the rows that each task of a sink may keep while its target is down, in bytes.
+pub const BACKLOG_LIMIT: Setting<u64> = Setting::new("squall.backlog_limit");
+
+/// Lets a version drop the rows that the sinks which it lacks have kept back.
+pub const DISCARD_BACKLOG: Setting<bool> = Setting::new("squall.discard_backlog");
+
+/// The field that is `true` if a row deletes its key.
+pub const DELETED: &str = "squall.deleted";
+
 /// Identifies a rebuild. It is finished once a checkpoint has its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,6 +46,23 @@ pub struct Rebuild {
     pub replaces: u64,
     /// The time from which topics are replayed, in microseconds, if not from where the pipeline started.
     pub since: Option<i64>,
+    /// Whether this version replays the history beside the running one, before it replaces that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_shadow: bool,
+}
+
+/// The progress of a rebuild's shadow, as of its latest checkpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplayProgress {
+    /// The records and stored rows that it has read.
+    pub read: u64,
+    /// The number that it has yet to read, as far as it knows.
+    pub left: u64,
+    /// The rows that the sinks would write at the switch.
+    pub writes: u64,
+    /// The keys that they would delete.
+    pub deletions: u64,
 }
 
 /// A component's part in a rebuild.
@@ -40,6 +74,21 @@ pub struct Part {
     pub before: Option<String>,
     /// Whether it belongs to a source that begins with a snapshot.
     pub has_snapshot: bool,
+    /// For a sink that is rewritten, the use that it makes of the keys that the old version has written.
+    #[serde(default)]
+    pub difference: Difference,
+    /// Whether it nets the changes for an alert, which does not run in a shadow. It then holds them until the switch.
+    #[serde(default)]
+    pub holds_changes: bool,
+    /// Whether it is a bolt that may have readers without a part in the rebuild. Those ignore its replayed rows.
+    #[serde(default)]
+    pub is_shared: bool,
+    /// Whether the edit has changed it, or a component before it.
+    #[serde(default)]
+    pub follows_edit: bool,
+    /// In a shadow, the time for which it may delay a barrier. A slot sets it.
+    #[serde(skip)]
+    pub slice: Option<Duration>,
     /// Its highest watermark in the old version, in microseconds. A slot takes it from the checkpoint.
     #[serde(skip)]
     pub watermark: Option<i64>,
@@ -59,6 +108,19 @@ pub enum Mode {
     Mute,
     /// A sink or an alert gets the last row of each key.
     Rewrite,
+}
+
+/// The rows that a rewritten sink gets, given the keys that the old version has written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Difference {
+    /// All rows of the new result, and no deletions.
+    #[default]
+    Ignored,
+    /// All rows of the new result, and a deletion of each key that only the old one had.
+    AllRows,
+    /// The rows that differ, and those deletions.
+    ChangedRows,
 }
 
 /// The effect of a row on a sink's target.
@@ -94,4 +156,8 @@ pub struct SinkOutput {
     pub follows_snapshots: bool,
     /// Whether the rows are the results of windows.
     pub has_windows: bool,
+    /// Identifies the target and the key, if the sink remembers the keys that it has written. It forgets them when this
+    /// changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remembers: Option<String>,
 }

@@ -37,12 +37,12 @@ fn a_folder_is_checked_as_a_whole_and_only_differences_are_applied() {
     // The second file's state does not fit, which only the masters know.
     site.edit("repo/a.toml", "< 100", "< 50");
     site.edit("repo/b.toml", "count(*)", "max(key)");
-    assert!(site.run("apply repo").expect(1, "nothing was changed").contains("repo/b.toml"));
+    assert!(site.run("apply repo --from-now-on").expect(1, "nothing was changed").contains("repo/b.toml"));
     site.write("repo/b.toml", &counter("b"));
 
-    let diff = site.run("apply repo --dry-run").expect(0, "update a: applies from now on");
+    let diff = site.run("apply repo --dry-run --from-now-on").expect(0, "update a: applies from now on");
     assert!(diff.contains("+sql = \"SELECT key, count(*) AS n FROM rows WHERE key < 50"), "{diff}");
-    site.run("apply repo").expect(0, "1 updated");
+    site.run("apply repo --from-now-on").expect(0, "1 updated");
 
     // The previous version is still on standby.
     site.append("repo/a.toml", "# a comment\n");
@@ -277,8 +277,8 @@ fn a_replaced_aggregate_needs_a_reset_and_the_earlier_checkpoint_is_kept() {
     count_one_more(&site, &["a"]);
 
     site.write("repo/a.toml", &counter("a").replace("counts", "totals").replace("count(*)", "sum(key * 100)"));
-    site.run("apply repo").expect(1, "--reset totals");
-    site.run("submit repo/a.toml --update").expect(1, "SQ5044");
+    site.run("apply repo --from-now-on").expect(1, "--reset totals");
+    site.run("submit repo/a.toml --update --from-now-on").expect(1, "SQ5044");
     site.run("plan submit repo/a.toml --update --reset rows").expect(0, "the reset empties `rows`, `totals`");
     site.run("apply repo --dry-run --reset totals").expect(0, "leave out the rows that `rows` has already read");
     site.run("apply repo --dry-run --reset rows").expect(0, "update a: empties the components that are reset");

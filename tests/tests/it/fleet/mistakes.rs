@@ -123,7 +123,7 @@ fn an_edit_that_does_not_work_is_undone_but_an_outage_does_not_undo_one() {
 
     shop.postgres.kill();
     shop.site.write("a.toml", &working.replace("FROM rows", "FROM rows WHERE key > 0"));
-    shop.site.run("apply a.toml").expect(0, "1 updated");
+    shop.site.run("apply a.toml --from-now-on").expect(0, "1 updated");
     shop.postgres.restart();
     shop.assert_counts(&["a"]);
 

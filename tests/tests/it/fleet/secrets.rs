@@ -118,7 +118,7 @@ fn a_secret_that_restarts_nothing_leaves_the_previous_version_on_standby() {
     site.write("a.toml", &(counter("a") + "[deploy]\nkeep_old = '1h'\n"));
     site.run("apply a.toml").expect(0, "1 created");
     site.edit("a.toml", "< 100", "< 50");
-    site.run("apply a.toml").expect(0, "1 updated");
+    site.run("apply a.toml --from-now-on").expect(0, "1 updated");
 
     run(&mut site.command("secrets set unused --for a"), "value").expect(0, "is set");
     site.run("describe a").expect(0, "standby");

@@ -77,9 +77,9 @@ async fn a_script_is_applied_stored_and_edited() {
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("schema.sql"), SCHEMA).unwrap();
 
-    let apply = |script: &str| {
+    let apply = |script: &str, flags: &[&str]| {
         fs::write(folder.join("shop.sql"), script).unwrap();
-        let output = cluster.squall(&["apply", folder.to_str().unwrap()]);
+        let output = cluster.squall(&[&["apply", folder.to_str().unwrap()], flags].concat());
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success() && !printed.contains("hunter"), "{printed}");
         printed
@@ -97,7 +97,7 @@ async fn a_script_is_applied_stored_and_edited() {
 
     order(1, "100.10", "00:00:01");
     order(2, "5", "00:00:02");
-    assert!(apply(&script).contains("\"create\""));
+    assert!(apply(&script, &[]).contains("\"create\""));
     await_text("Oslo|100.10\nRome|5.00", revenue);
     await_text(r#"{"id":1}={"city":"Oslo"} {"id":2}={"city":"Rome"}"#, || latest(&kafka, "cities"));
 
@@ -111,7 +111,7 @@ async fn a_script_is_applied_stored_and_edited() {
 
     // A new filter would drop the first order if the topic were read again.
     let edited = script.replace("price < 500", "cents < 5000").replace(" pt AS", " cents AS price * 100, pt AS");
-    let diff = apply(&edited);
+    let diff = apply(&edited, &["--from-now-on"]);
     assert!(diff.contains("+FROM orders AS o") && diff.contains("from-now-on"), "{diff}");
 
     order(1, "60", "00:00:03");

@@ -137,6 +137,7 @@ impl ApplyArgs {
             reset: self.edit.reset.clone(),
             rebuild: self.edit.rebuild(),
             delete_stale: self.edit.delete_stale,
+            from_now_on: self.edit.from_now_on,
             start_empty: self.empty_start.start_empty,
             ..Default::default()
         };
@@ -263,6 +264,17 @@ async fn apply_all(
                 report.changes.push(change);
             }
             None => report.failed.push(planned.name),
+        }
+    }
+
+    // The time of a replay does not count towards the timeout.
+    for change in &report.changes {
+        if !finished.contains(&change.name) {
+            let replayed = wait::replayed(session, &WaitArgs::of(patience), &change.name, change.version).await;
+            if failures.check(&change.name, replayed)?.is_none() {
+                finished.push(change.name.clone());
+                report.failed.push(change.name.clone());
+            }
         }
     }
 

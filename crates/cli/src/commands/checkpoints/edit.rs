@@ -14,6 +14,9 @@ pub struct EditArgs {
     /// Compute the results of an existing pipeline again from its history
     #[arg(long, requires = "continues")]
     rebuild: bool,
+    /// Keep the results so far, and apply the edit only to later rows
+    #[arg(long, requires = "continues", conflicts_with_all = ["rebuild", "delete_stale"])]
+    pub from_now_on: bool,
     /// With --rebuild: replay Kafka topics only from this time or age, such as 2026-03-01 or 24h
     #[arg(long, value_name = "TIME", requires = "rebuild", conflicts_with = "delete_stale", value_parser = since)]
     since: Option<Timestamp>,
@@ -32,8 +35,12 @@ fn since(text: &str) -> Result<Timestamp, String> {
 impl EditArgs {
     /// Returns the first option that is set.
     pub fn first(&self) -> Option<&'static str> {
-        let options =
-            [("--reset", !self.reset.is_empty()), ("--rebuild", self.rebuild), ("--delete-stale", self.delete_stale)];
+        let options = [
+            ("--reset", !self.reset.is_empty()),
+            ("--rebuild", self.rebuild),
+            ("--from-now-on", self.from_now_on),
+            ("--delete-stale", self.delete_stale),
+        ];
         options.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
     }
 
@@ -42,6 +49,7 @@ impl EditArgs {
         Choices {
             reset: &self.reset,
             rebuild: self.rebuild,
+            from_now_on: self.from_now_on,
             since: self.since,
             delete_stale: self.delete_stale,
             ..Choices::default()

@@ -94,15 +94,20 @@ pub(super) fn continue_from(
     };
 
     let review = review(&old, &plan, args)?;
-    let settings = review.settings(topology.topology().components.iter().map(|component| component.id.as_str()));
-    for it in settings {
-        topology.set_config(it.component.as_deref(), it.key, it.value).expect("the review names existing components");
-    }
+    apply_review(&review, topology);
 
     if let Some(store) = store.filter(|_| !plan.has_checkpoints) {
         runtime.block_on(record(&*store, review.plan()))?;
     }
     Ok(Some(review))
+}
+
+/// Gives a topology the settings with which it continues from its earlier state.
+pub(super) fn apply_review(review: &Review, topology: &mut TopologyBuilder) {
+    let settings = review.settings(topology.topology().components.iter().map(|component| component.id.as_str()));
+    for it in settings {
+        topology.set_config(it.component.as_deref(), it.key, it.value).expect("the review names existing components");
+    }
 }
 
 /// Returns the state from which `new` would resume.

@@ -49,7 +49,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     drain_timeout: Duration,
     /// Run the pipeline again whenever its file or one of its Python files is saved
-    #[arg(long, conflicts_with_all = ["reset", "rebuild", "delete_stale"])]
+    #[arg(long, conflicts_with_all = ["reset", "rebuild", "from_now_on", "delete_stale"])]
     watch: bool,
     /// Serve the dashboard on this machine, and keep it open after the input ends
     #[arg(long)]
@@ -152,6 +152,11 @@ pub(super) fn run_once(
         super::resume::check_without_state(&pipeline)?;
     }
     let review = super::resume::continue_from(args.state.as_deref(), &args.from, &args.edit, &mut topology)?;
+    if let Some(review) = review.as_ref().filter(|review| pipeline.allow_deletions(review.plan())) {
+        topology = pipeline.local(options.cores, resumes)?;
+        super::resume::apply_review(review, &mut topology);
+    }
+
     let program = topology.build().map_err(PipelineError::Topology)?;
     args.from.check(program.topology(), review.as_ref())?;
 

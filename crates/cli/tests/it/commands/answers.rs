@@ -264,6 +264,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
         parallelism: [("count".to_owned(), 1)].into(),
         slots: processes(cluster_state),
         beside: (cluster_state == ClusterState::Amber).then(|| v1::Beside {
+            shadow: None,
             version: 4,
             stage: v1::beside::Stage::Wait.into(),
             since_ms: THEN,

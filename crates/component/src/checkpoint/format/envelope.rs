@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_BACKLOG, FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
 use squall_types::codes;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -42,10 +42,10 @@ pub(super) fn open<'a>(magic: [u8; 4], bytes: &'a [u8], subject: &str) -> Result
     let intact = bytes.split_last_chunk().filter(|(rest, checksum)| xxh3_64(rest) == u64::from_le_bytes(**checksum));
     let parsed = intact.and_then(|(rest, _)| rest.strip_prefix(&magic)?.split_first_chunk());
     match parsed.map(|(format, body)| (u16::from_le_bytes(*format), body)) {
-        Some((FORMAT | FORMAT_WITH_RUNS | FORMAT_WITH_LARGE_FILES, body)) => Ok(body),
+        Some((FORMAT | FORMAT_WITH_RUNS | FORMAT_WITH_LARGE_FILES | FORMAT_WITH_BACKLOG, body)) => Ok(body),
         Some((format, _)) => Err(damaged(format_args!(
             "{subject} has format {format}, but this release reads only formats {FORMAT}, {FORMAT_WITH_RUNS} and \
-             {FORMAT_WITH_LARGE_FILES}; use the build that wrote it"
+             {FORMAT_WITH_BACKLOG}; use the build that wrote it"
         ))),
         None => Err(damaged(format_args!("{subject} is damaged: its checksum does not match"))),
     }

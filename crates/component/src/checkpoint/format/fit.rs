@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::cluster::checkpoint_files::STORED_FORM;
-use squall_types::topology::rebuild::{Mode, PART, REBUILD};
+use squall_types::topology::rebuild::{DISCARD_BACKLOG, Mode, PART, REBUILD};
 use squall_types::topology::{Checked, Component, Entry, Form, Keying, StateFormat, StateLayout, Tables};
 use squall_types::{ComponentId, Timestamp, codes};
 use xxhash_rust::xxh3::xxh3_64;
@@ -135,12 +135,14 @@ impl Manifest {
     /// Fails if a component's state no longer fits, and names the component.
     pub fn check(&self, topology: &Checked) -> Result<Vec<String>, StoreError> {
         self.check_rebuild(topology)?;
-
+        self.check_backlogs(topology)?;
         let mut dropped = Vec::new();
         for old in &self.components {
             let saved = self.tasks_of(&old.name);
             // A view's state never blocks a restore, because a view that no longer fits starts empty.
-            let has_state = !old.tables.contains_key(VIEW_SETTING) && saved.iter().any(TaskEntry::has_state);
+            // A sink checks its own tables.
+            let has_state = !old.tables.contains_key(VIEW_SETTING)
+                && saved.iter().any(|task| task.has_state() && task.outbox.is_none());
             match topology.index_of_stored(&old.name) {
                 Some(index) if has_state => self.check_component(old, topology, index)?,
                 None if has_state || saved.iter().any(|task| !task.splits.is_empty()) => dropped.push(old.name.clone()),
@@ -148,6 +150,23 @@ impl Manifest {
             }
         }
         Ok(dropped)
+    }
+
+    /// Checks that `topology` has each sink that keeps rows back, unless it discards them.
+    fn check_backlogs(&self, topology: &Checked) -> Result<(), StoreError> {
+        let discards = DISCARD_BACKLOG.get(&topology.topology().config) == Some(true);
+
+        for old in self.components.iter().filter(|it| topology.index_of_stored(&it.name).is_none()) {
+            if !discards && self.tasks_of(&old.name).iter().any(TaskEntry::has_backlog) {
+                let message = format!(
+                    "`{}` has rows that its target still lacks; wait until it has written them, or discard them by \
+                     removing the sink with --from-now-on",
+                    old.id()
+                );
+                return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE));
+            }
+        }
+        Ok(())
     }
 
     /// Returns `true` if `topology` would begin with a rebuild from this checkpoint.

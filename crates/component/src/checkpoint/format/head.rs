@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 
-use super::{CheckpointId, Lineage, Manifest, Section, damaged, envelope};
+use super::{CheckpointId, Lineage, Manifest, Section, damaged, envelope, shadow_version};
 use crate::store::{Store, StoreError};
 
 const MAGIC: [u8; 4] = *b"SQCH";
@@ -27,6 +27,9 @@ pub struct Checkpoint {
     /// The manifest's format, if it is above 5. The masters compare it with the formats that a program reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) format: Option<u16>,
+    /// Whether a sink has yet to commit the output of an earlier checkpoint.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) owes_output: bool,
 }
 
 /// The staged output of sinks that were removed before they confirmed its commit.
@@ -55,7 +58,7 @@ pub struct Head {
     pub origin: Option<CheckpointId>,
     /// The checkpoint that recovery restores. Sinks may not have committed its output yet.
     pub latest: Option<Checkpoint>,
-    /// The checkpoint before `latest`. Sinks have committed its output.
+    /// The newest earlier checkpoint whose output sinks have committed.
     pub previous: Option<Checkpoint>,
     /// The last checkpoint of the previous topology version.
     pub pinned: Option<Checkpoint>,
@@ -101,14 +104,15 @@ impl Head {
 
     /// Returns `true` if sinks have committed all output of this retained checkpoint.
     pub fn is_complete(&self, checkpoint: &Checkpoint) -> bool {
-        self.at_rest || self.latest.as_ref().is_some_and(|latest| checkpoint.id.number < latest.id.number)
+        self.at_rest || self.previous.as_ref().is_some_and(|previous| checkpoint.id.number <= previous.id.number)
     }
 
     /// Returns the head after `checkpoint` has committed.
     pub(crate) fn with(&self, checkpoint: Checkpoint) -> Self {
         let is_upgrade = |latest: &&Checkpoint| ![0, checkpoint.topology_version].contains(&latest.topology_version);
         let pinned = self.latest.as_ref().filter(is_upgrade).or(self.pinned.as_ref()).cloned();
-        Self { latest: Some(checkpoint), previous: self.latest.clone(), pinned, at_rest: false, ..self.clone() }
+        let previous = if checkpoint.owes_output && !self.at_rest { &self.previous } else { &self.latest };
+        Self { latest: Some(checkpoint), previous: previous.clone(), pinned, at_rest: false, ..self.clone() }
     }
 
     /// Removes the kept output of the sinks that `manifest` lists. Those sinks have committed it, because they do so
@@ -128,6 +132,7 @@ impl Head {
     pub(crate) fn is_obsolete(&self, id: CheckpointId) -> bool {
         let is_passed = self.latest.as_ref().is_some_and(|latest| id.number < latest.id.number);
         id.lineage == self.lineage
+            && shadow_version(id.generation) == shadow_version(self.generation)
             && (id.generation < self.generation || is_passed)
             && self.retained().chain(self.kept.iter().map(|kept| &kept.checkpoint)).all(|retained| retained.id != id)
     }

@@ -8,16 +8,20 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
-use squall_types::cluster::checkpoint_files::{FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_BACKLOG, FORMAT_WITH_LARGE_FILES, FORMAT_WITH_RUNS};
 use squall_types::result::{RESULT, SOURCE_ROWS};
 use squall_types::topology::rebuild::REBUILD;
+use squall_types::topology::rebuild::ReplayProgress;
 use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Component, Keying, key_groups_of_task};
 
 use super::envelope::FORMAT;
 use super::fit::{ComponentEntry, upstream};
 use super::pack::Places;
-use super::{Checkpoint, CheckpointId, RunIndex, Runs, Section, SectionReader, SectionWriter, damaged};
+use super::{
+    Checkpoint, CheckpointId, OutboxEntry, OwedOutput, ReplayEntry, RunIndex, Runs, Section, SectionReader,
+    SectionWriter, ShadowEntry, damaged,
+};
 use crate::store::{Store, StoreError};
 
 /// Lists everything that a checkpoint contains, by stored name, key group and split.
@@ -55,6 +59,9 @@ pub struct Manifest {
     /// The keyed sources, whose stored rows clients can read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<ResultEntry>,
+    /// Set only in the checkpoints of a rebuild's shadow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shadow: Option<Box<ShadowEntry>>,
 }
 
 /// Describes a result, or the stored rows of a source, to the server that reads it.
@@ -124,15 +131,27 @@ pub struct TaskEntry {
     /// Whether a pipeline's source has never reached its input.
     #[serde(skip_serializing_if = "is_default")]
     pub is_unopened: bool,
-    /// Whether the task's component has rejected a row in this generation.
+    /// Whether the task's component has rejected a row in this generation, or in the replay that it finishes.
     #[serde(skip_serializing_if = "is_default")]
     pub has_rejected: bool,
+    /// Whether a sink with a `backlog` commits without regard to other tasks, as far as its target has shown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_independent: bool,
     /// The end of the last window that the task has emitted, if its watermark can go back before that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted_until: Option<i64>,
     /// A sink's comparison of its result with its target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<Box<TargetEntry>>,
+    /// Describes a sink's `runs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outbox: Option<Box<OutboxEntry>>,
+    /// A sink's output from earlier checkpoints, oldest first, while its target is down. `staged` is then empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub owed: Vec<OwedOutput>,
+    /// The task's progress in a shadow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay: Option<ReplayEntry>,
 }
 
 /// The progress of a sink's task in finding the stale keys of its target.
@@ -184,6 +203,13 @@ pub struct SplitEntry {
     pub history: Option<History>,
 }
 
+impl TargetEntry {
+    /// Returns the parts that later checkpoints repeat.
+    pub fn findings(&self) -> Box<Self> {
+        Box::new(Self { keys: None, ends_rebuild: false, ..self.clone() })
+    }
+}
+
 impl TaskEntry {
     /// Returns the size of the task's data before compression.
     pub fn bytes(&self) -> u64 {
@@ -196,6 +222,16 @@ impl TaskEntry {
     /// Returns `true` if the task has keyed state or timers.
     pub fn has_state(&self) -> bool {
         !self.state.is_empty() || !self.runs.is_empty()
+    }
+
+    /// Returns the number of rows that a sink keeps back until its target returns.
+    pub fn waiting_rows(&self) -> u64 {
+        self.outbox.as_ref().map_or(0, |outbox| outbox.rows)
+    }
+
+    /// Returns `true` if a sink has output that committing `staged` does not write.
+    pub fn has_backlog(&self) -> bool {
+        !self.owed.is_empty() || self.waiting_rows() > 0
     }
 
     /// Makes the sections that a lane or a sink has written refer to the large files that hold their parts.
@@ -213,7 +249,8 @@ impl TaskEntry {
     /// Iterates over all sections, apart from index files and the sections that those list.
     pub(super) fn sections(&self) -> impl Iterator<Item = &Section> {
         let keys = self.target.iter().flat_map(|target| &target.keys);
-        self.state_sections().chain(&self.runs.pending).chain([&self.staged]).chain(keys)
+        let owed = self.owed.iter().map(|it| &it.staged);
+        self.state_sections().chain(&self.runs.pending).chain([&self.staged]).chain(owed).chain(keys)
     }
 
     /// Iterates over the sections that hold keyed state and timers, apart from those that index files list.
@@ -241,6 +278,7 @@ impl Manifest {
             rebuild: REBUILD.get(&topology.topology().config).map_or(0, |it| it.number),
             results: Vec::new(),
             sources: Vec::new(),
+            shadow: None,
         }
     }
 
@@ -344,6 +382,27 @@ impl Manifest {
         self.bytes().saturating_sub(self.tasks.iter().map(|task| task.runs.shared_bytes(self.id)).sum())
     }
 
+    /// Returns the progress of the replay, if this is a checkpoint of a shadow.
+    pub fn replay_progress(&self) -> Option<ReplayProgress> {
+        let round = self.shadow.as_ref()?;
+
+        let mut progress = ReplayProgress { read: round.read_before, ..ReplayProgress::default() };
+        for task in &self.tasks {
+            let replay = task.replay.unwrap_or_default();
+            let outbox = task.outbox.as_deref().copied().unwrap_or_default();
+            progress.read += replay.read;
+            progress.left += replay.left;
+            progress.writes += outbox.rows.saturating_sub(outbox.deletions);
+            progress.deletions += outbox.deletions;
+        }
+        Some(progress)
+    }
+
+    /// Returns `true` if a task of a shadow has not finished its round.
+    pub fn is_behind(&self) -> bool {
+        self.tasks.iter().any(|task| task.replay.is_some_and(|it| it.is_behind))
+    }
+
     /// Returns all entries, sorted by component and index.
     pub fn tasks(&self) -> &[TaskEntry] {
         &self.tasks
@@ -410,7 +469,10 @@ impl Manifest {
     /// Returns the names of the files that other checkpoints may share, apart from those that index files list.
     pub fn run_files(&self) -> BTreeSet<String> {
         let sections = self.tasks.iter().flat_map(|task| task.runs.sections().chain(&task.runs.pending));
-        sections.chain(self.indexes().map(|index| &index.section)).flat_map(Section::files).cloned().collect()
+        let owed = self.tasks.iter().flat_map(|task| &task.owed).map(|it| &it.staged);
+        let rejected = self.shadow.iter().flat_map(|shadow| &shadow.rejected);
+        let indexes = self.indexes().map(|index| &index.section);
+        sections.chain(owed).chain(rejected).chain(indexes).flat_map(Section::files).cloned().collect()
     }
 
     /// Iterates over the index files of all runs.
@@ -422,7 +484,9 @@ impl Manifest {
     /// instead of ignoring what it does not know.
     pub(super) fn format(&self) -> u16 {
         let abandoned = self.abandoned.iter().flat_map(|it| &it.tasks);
-        if self.tasks.iter().chain(abandoned).any(TaskEntry::has_large_files) {
+        if self.tasks.iter().any(TaskEntry::has_backlog) {
+            FORMAT_WITH_BACKLOG
+        } else if self.tasks.iter().chain(abandoned).any(TaskEntry::has_large_files) {
             FORMAT_WITH_LARGE_FILES
         } else if self.tasks.iter().all(|task| task.runs.is_empty()) {
             FORMAT
@@ -442,8 +506,19 @@ impl Manifest {
         }
         try_join_all(parts.iter().map(|part| part.upload(store))).await?;
         let Self { id, topology_version, taken_at_ms, duration_ms, .. } = *self;
-        let format = Some(format).filter(|it| *it > FORMAT_WITH_RUNS);
-        Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest, format })
+        // A backlog passes, so it must not make the masters refuse an update.
+        let format = Some(format.min(FORMAT_WITH_LARGE_FILES)).filter(|it| *it > FORMAT_WITH_RUNS);
+        let owes_output = self.tasks.iter().flat_map(|task| &task.owed).any(|it| !it.is_committed);
+        Ok(Checkpoint {
+            id,
+            topology_version,
+            taken_at_ms,
+            duration_ms,
+            bytes: self.bytes(),
+            manifest,
+            format,
+            owes_output,
+        })
     }
 
     pub(super) fn encode(&self) -> Result<Vec<u8>, StoreError> {

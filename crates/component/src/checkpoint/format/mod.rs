@@ -20,8 +20,8 @@
 //! parts of a segment for as long as it is in use.
 //!
 //! Readers ignore unknown JSON keys, so optional data needs no new format number. A manifest that lists [`Runs`] has
-//! format 5, and so has its savepoint. A manifest that refers to a large file or a run index has format 6. Everything
-//! else has format 1.
+//! format 5, and so has its savepoint. A manifest that refers to a large file or a run index has format 6, and one
+//! in which a sink owes output format 7. Everything else has format 1.
 
 mod check;
 mod disk;
@@ -33,6 +33,7 @@ mod id;
 mod inspect;
 mod link;
 mod manifest;
+mod outbox;
 mod pack;
 mod part;
 mod results;
@@ -42,6 +43,7 @@ mod run_writer;
 mod runs;
 mod savepoint;
 mod section;
+mod shadow;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -50,16 +52,19 @@ pub use download::Downloads;
 pub(crate) use fit::upstream;
 pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
+pub(crate) use id::{shadow_generation, shadow_version};
 pub use inspect::{Item, KeyState};
 pub use manifest::{History, Manifest, ResultEntry, SplitEntry, TargetEntry, TaskEntry};
+pub use outbox::{OutboxEntry, OwedOutput};
 pub(crate) use pack::{Pack, Packer, Places};
 pub use part::Part;
 pub use results::ResultRuns;
 pub(crate) use run_index::RunIndex;
 pub use run_list::{ListedSegment, RunList, SegmentId};
 pub(crate) use run_writer::RunWriter;
-pub use runs::{Runs, load_runs};
+pub use runs::{Runs, load_followed_runs, load_runs};
 pub use savepoint::{SavepointReader, write_last_savepoint, write_savepoint};
 pub use section::{Section, SectionKind, SectionReader, SectionWriter};
+pub use shadow::{ReplayEntry, ShadowEntry};
 
 pub(super) use envelope::damaged;

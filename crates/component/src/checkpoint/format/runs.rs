@@ -68,6 +68,11 @@ impl Runs {
         self.runs.is_empty()
     }
 
+    /// Estimates the number of keys.
+    pub fn keys(&self) -> u64 {
+        self.runs.iter().map(|run| run.keys).sum::<i64>().max(0).unsigned_abs()
+    }
+
     /// Returns the size of the runs before compression.
     pub(super) fn bytes(&self) -> u64 {
         let indexed = self.runs.iter().flat_map(|run| &run.index).map(|index| index.bytes);
@@ -134,61 +139,87 @@ pub async fn load_runs(
     groups: Range<u16>,
     downloads: Option<&Downloads>,
 ) -> Result<(Vec<Run>, Horizons), StoreError> {
-    let (mut runs, mut horizons) = (Vec::new(), Horizons::new());
-    for task in tasks {
-        for (table, time) in &task.horizons {
-            horizons.insert(*table, horizons.get(table).map_or(*time, |known| *time.max(known)));
-        }
-        for (number, entry) in task.runs.iter().enumerate() {
-            let own = entry.groups.start.max(groups.start)..entry.groups.end.min(groups.end);
-            if own.is_empty() {
-                continue;
-            }
-
-            let segments = load_run(store, pool, entry, &own, downloads).await?;
-            if !segments.is_empty() {
-                let keys = entry.keys * own.len() as i64 / entry.groups.len() as i64;
-                runs.push((task.runs.len() - number, Run { segments, groups: own, keys }));
-            }
-        }
-    }
-    // The tasks have no keys in common, so their runs can be interleaved. That keeps the large runs last.
-    runs.sort_by_key(|(height, _)| std::cmp::Reverse(*height));
-    Ok((runs.into_iter().map(|(_, run)| run).collect(), horizons))
+    Loader { store, pool, downloads, links: false }.load_all(tasks, groups).await
 }
 
-/// Loads the segments of one run that may hold `groups`.
-async fn load_run(
+/// Like [`load_runs`], for the runs of another version. A later call finds the files that this one downloads.
+pub async fn load_followed_runs(
     store: &Arc<dyn Store>,
     pool: &Arc<Pool>,
-    entry: &RunEntry,
-    groups: &Range<u16>,
+    tasks: Vec<&Runs>,
+    groups: Range<u16>,
     downloads: Option<&Downloads>,
-) -> Result<Vec<Arc<Segment>>, StoreError> {
-    let listed = match &entry.index {
-        Some(index) => Cow::Owned(retry!(index.read(store))?),
-        None => Cow::Borrowed(&entry.segments),
-    };
+) -> Result<Vec<Run>, StoreError> {
+    let (runs, _) = Loader { store, pool, downloads, links: true }.load_all(tasks, groups).await?;
+    Ok(runs)
+}
 
-    let mut segments = Vec::new();
-    for (info, section) in listed.iter().filter(|(info, _)| info.overlaps(groups)) {
-        let segment = match (Segment::open(pool, info), downloads) {
-            (Some(segment), _) => segment,
-            (None, Some(downloads)) if !section.parts.is_empty() && downloads.defers(info.bytes) => {
-                retry_while_full(pool, || std::future::ready(downloads.add(pool, info, section))).await?
+#[derive(Clone, Copy)]
+struct Loader<'a> {
+    store: &'a Arc<dyn Store>,
+    pool: &'a Arc<Pool>,
+    downloads: Option<&'a Downloads>,
+    /// Whether a downloaded file also gets the name that it has in the checkpoint.
+    links: bool,
+}
+
+impl Loader<'_> {
+    async fn load_all(self, tasks: Vec<&Runs>, groups: Range<u16>) -> Result<(Vec<Run>, Horizons), StoreError> {
+        let mut runs = Vec::new();
+        let mut horizons = Horizons::new();
+        for task in tasks {
+            for (table, time) in &task.horizons {
+                horizons.insert(*table, horizons.get(table).map_or(*time, |known| *time.max(known)));
             }
-            (None, _) => retry_while_full(pool, || load_segment(&**store, pool, info, section)).await?,
-        };
-        Saved { section: section.clone(), index: None }.record(&segment);
-        segments.push(Arc::new(segment));
+            for (number, entry) in task.runs.iter().enumerate() {
+                let own = entry.groups.start.max(groups.start)..entry.groups.end.min(groups.end);
+                if own.is_empty() {
+                    continue;
+                }
+
+                let segments = self.load_run(entry, &own).await?;
+                if !segments.is_empty() {
+                    let keys = entry.keys * own.len() as i64 / entry.groups.len() as i64;
+                    runs.push((task.runs.len() - number, Run { segments, groups: own, keys }));
+                }
+            }
+        }
+        // The tasks have no keys in common, so their runs can be interleaved. That keeps the large runs last.
+        runs.sort_by_key(|(height, _)| std::cmp::Reverse(*height));
+        Ok((runs.into_iter().map(|(_, run)| run).collect(), horizons))
     }
 
-    // An index names the local files, so a run that was downloaded or divided needs a new one.
-    let is_unchanged = segments.iter().map(|segment| segment.info()).eq(listed.iter().map(|(info, _)| info));
-    if is_unchanged && let Some((segment, (_, section))) = segments.first().zip(listed.first()) {
-        Saved { section: section.clone(), index: entry.index.clone() }.record(segment);
+    /// Loads the segments of one run that may hold `groups`.
+    async fn load_run(self, entry: &RunEntry, groups: &Range<u16>) -> Result<Vec<Arc<Segment>>, StoreError> {
+        let Self { store, pool, downloads, links } = self;
+        let listed = match &entry.index {
+            Some(index) => Cow::Owned(retry!(index.read(store))?),
+            None => Cow::Borrowed(&entry.segments),
+        };
+
+        let mut segments = Vec::new();
+        for (info, section) in listed.iter().filter(|(info, _)| info.overlaps(groups)) {
+            let segment = match (Segment::open(pool, info), downloads) {
+                (Some(segment), _) => segment,
+                (None, Some(downloads)) if !section.parts.is_empty() && downloads.defers(info.bytes) => {
+                    retry_while_full(pool, || std::future::ready(downloads.add(pool, info, section))).await?
+                }
+                (None, _) => retry_while_full(pool, || load_segment(&**store, pool, info, section)).await?,
+            };
+            if links {
+                pool.link(segment.info(), info);
+            }
+            Saved { section: section.clone(), index: None }.record(&segment);
+            segments.push(Arc::new(segment));
+        }
+
+        // An index names the local files, so a run that was downloaded or divided needs a new one.
+        let is_unchanged = segments.iter().map(|segment| segment.info()).eq(listed.iter().map(|(info, _)| info));
+        if is_unchanged && let Some((segment, (_, section))) = segments.first().zip(listed.first()) {
+            Saved { section: section.clone(), index: entry.index.clone() }.record(segment);
+        }
+        Ok(segments)
     }
-    Ok(segments)
 }
 
 async fn load_segment(

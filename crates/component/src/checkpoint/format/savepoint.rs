@@ -107,6 +107,7 @@ async fn write_manifest_and_parts(
     };
     for task in &mut manifest.tasks {
         task.staged = Section::default();
+        task.owed.clear();
         task.runs.drop_pending();
         task.runs.expand(&store).await?;
         if let Some(target) = &mut task.target {
@@ -232,6 +233,7 @@ impl SavepointReader {
         let mut manifest = Manifest { id, topology_version: 0, has_records: false, ..self.manifest.clone() };
         for task in &mut manifest.tasks {
             task.staged = Section::default();
+            task.owed.clear();
             task.runs.drop_pending();
         }
 

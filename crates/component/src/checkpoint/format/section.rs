@@ -104,13 +104,18 @@ impl SectionWriter {
     pub fn new(id: CheckpointId, task: TaskId, kind: SectionKind) -> Self {
         let kind = match kind {
             SectionKind::State => "state",
-            SectionKind::Staged => "staged",
+            SectionKind::Staged => super::id::STAGED_SECTION,
         };
         Self::named(id, format!("{kind}{}", task.get()))
     }
 
     pub(crate) fn named(id: CheckpointId, name: String) -> Self {
         Self { id, name, section: Section::default(), buffer: Vec::new(), full: Vec::new() }
+    }
+
+    /// Creates the writer of a section that later checkpoints may list too.
+    pub(crate) fn shared(id: CheckpointId, name: &str) -> Self {
+        Self::named(id, format!("{}{name}", super::id::RUN_SECTION))
     }
 
     /// Appends a record of any size.
@@ -158,7 +163,7 @@ impl SectionWriter {
     }
 
     /// Like [`finish`](Self::finish), but keeps no data in the section itself.
-    pub(super) fn finish_in_files(mut self) -> (Section, Vec<Part>) {
+    pub(crate) fn finish_in_files(mut self) -> (Section, Vec<Part>) {
         if !self.buffer.is_empty() {
             self.close_part();
         }

@@ -143,7 +143,7 @@ async fn a_missing_damaged_or_exchanged_part_is_an_error() {
         (Some(file.slice(1..)), "is damaged"),
         (Some(other), "does not match its manifest"),
         (Some(with_format(4)), "has format 4"),
-        (Some(with_format(7)), "has format 7"),
+        (Some(with_format(8)), "has format 8"),
     ] {
         match content {
             Some(content) => store.put_file(&name, content).await.unwrap(),

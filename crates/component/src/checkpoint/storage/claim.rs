@@ -1,16 +1,19 @@
 //! A coordinator's exclusive right to commit checkpoints.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 
-use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::cluster::checkpoint_files::{HEAD_KEY, SHADOW_KEY};
 use squall_types::setting::Setting;
 use squall_types::topology::Checked;
 use squall_types::{Code, codes};
 
 use super::shared::SharedFiles;
-use super::{Storage, hold, open};
-use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, TaskEntry, damaged};
+use super::{HeadStart, Storage, hold, open, shadow};
+use crate::checkpoint::format::{
+    Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, ShadowEntry, TaskEntry, damaged,
+};
 use crate::health::Issue;
 use crate::store::{Store, StoreError, Swap};
 
@@ -47,6 +50,8 @@ impl ClaimError {
 /// The right to commit the checkpoints of one generation. It ends when the next generation is claimed.
 pub struct Claim {
     store: Arc<dyn Store>,
+    /// The topology's own store, which has the head of a shadow.
+    home: Arc<dyn Store>,
     /// The newest head that is known to be stored. `version` is the version of its cell.
     head: Head,
     version: u64,
@@ -57,6 +62,9 @@ pub struct Claim {
     /// it.
     resumed: Vec<(u64, TaskEntry)>,
     shared: SharedFiles,
+    head_start: Option<HeadStart>,
+    /// Set if the generation is a round of a shadow. `restored` is then the running version's checkpoint.
+    round: Option<ShadowEntry>,
 }
 
 impl Storage {
@@ -162,8 +170,7 @@ impl Storage {
                 restored = Some(manifest);
             }
             let has_failed = head.latest.as_ref().map_or(0, |latest| latest.id.generation) + 1 < generation;
-            let (resumed, shared) = Default::default();
-            let mut claim = Claim { store, head, version, in_doubt: false, restored, resumed, shared };
+            let mut claim = Claim::new(self, (version, head), restored);
             claim.keep_output(topology).await?;
             // Delete old files here too, or the uploads of generations that never commit would fill the store.
             if has_failed && let Err(error) = claim.delete_old_files().await {
@@ -182,6 +189,69 @@ fn unmatched(component: &str) -> StoreError {
 }
 
 impl Claim {
+    fn new(storage: &Storage, (version, head): (u64, Head), restored: Option<Manifest>) -> Self {
+        Self {
+            store: storage.store().clone(),
+            home: storage.home.clone(),
+            head,
+            version,
+            in_doubt: false,
+            restored,
+            resumed: Vec::new(),
+            shared: SharedFiles::default(),
+            head_start: None,
+            round: None,
+        }
+    }
+
+    pub(super) fn of_round(
+        storage: &Storage,
+        head: (u64, Head),
+        target: Manifest,
+        head_start: Option<HeadStart>,
+        round: ShadowEntry,
+    ) -> Self {
+        Self { head_start, round: Some(round), ..Self::new(storage, head, Some(target)) }
+    }
+
+    /// Lets a rebuild continue from the work of the shadow of `version`, if there is any.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or the shadow's checkpoint is damaged.
+    pub async fn take_head_start(
+        &mut self,
+        storage: &Storage,
+        topology: &Checked,
+        version: u64,
+    ) -> Result<(), StoreError> {
+        if let Some(restored) = &self.restored {
+            self.head_start = storage.head_start(topology, version, restored).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the work that a shadow has done for the generation's rebuild.
+    pub fn head_start(&self) -> Option<&HeadStart> {
+        self.head_start.as_ref()
+    }
+
+    /// Describes the generation, if it is a round of a shadow.
+    pub fn round(&self) -> Option<&ShadowEntry> {
+        self.round.as_ref()
+    }
+
+    /// Keeps the running version from deleting the checkpoints that a round reads, for as long as it is polled.
+    pub fn keep_holding(&self) -> impl Future<Output = Infallible> + Send + use<> {
+        let store = self.store.clone();
+        let round = self.round.clone();
+        async move {
+            match round {
+                Some(round) => shadow::keep_holding(store, round).await,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
     /// Returns the claimed generation.
     pub fn generation(&self) -> u64 {
         self.head.generation
@@ -209,7 +279,9 @@ impl Claim {
 
     /// Returns the ID of the checkpoint after the latest.
     pub fn next_id(&self) -> CheckpointId {
-        let number = self.latest().map_or(0, |latest| latest.id.number) + 1;
+        // Stamps and file names order checkpoints by their numbers, so those continue after the shadow's.
+        let shadow = self.head_start.as_ref().map_or(0, |it| it.manifest.id.number);
+        let number = self.latest().map_or(0, |latest| latest.id.number).max(shadow) + 1;
         CheckpointId { lineage: self.lineage(), generation: self.generation(), number }
     }
 
@@ -245,12 +317,23 @@ impl Claim {
     ///
     /// The next call deletes whatever a failed call leaves behind.
     pub fn delete_old_files(&self) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
-        let (store, head, shared) = (self.store.clone(), self.head.clone(), self.shared.clone());
+        let store = self.store.clone();
+        let head = self.head.clone();
+        let shared = self.shared.clone();
+        let home = self.round.is_none().then(|| self.home.clone());
+
         async move {
-            let listed = store.list_files().await?;
+            let mut listed = store.list_files().await?;
             shared.find_lost(&store, &head, &listed).await?;
 
-            let names = shared.spare(&store, &head, hold::unused_files(&head, listed, hold::now_ms())).await?;
+            let mut names = Vec::new();
+
+            match home {
+                Some(home) => names = shadow::leftovers(&*home, &store, &shared, &listed).await?,
+                // The holds are those of the running version's checkpoints.
+                None => listed.retain(|name| CheckpointId::of_file(name).is_some()),
+            }
+            names.extend(shared.spare(&store, &head, hold::unused_files(&head, listed, hold::now_ms())).await?);
             if names.is_empty() { Ok(()) } else { store.delete_files(&names).await }
         }
     }
@@ -334,10 +417,19 @@ impl Claim {
 
     /// Applies `change` to the stored head by compare-and-swap, and repeats until `change` returns `None`.
     async fn update(&mut self, change: impl Fn(&Head) -> Option<Head>) -> Result<(), ClaimError> {
+        let (store, key) = match self.round {
+            Some(_) => (self.home.clone(), SHADOW_KEY),
+            None => (self.store.clone(), HEAD_KEY),
+        };
+
         loop {
             if self.in_doubt {
-                let stored = Head::read(&*self.store).await?;
-                let (version, head) = stored.ok_or_else(|| damaged("the list of checkpoints was deleted"))?;
+                let cell = store.get(key).await?.ok_or_else(|| damaged("the list of checkpoints was deleted"))?;
+                if cell.value.is_empty() && self.round.is_some() {
+                    return Err(ClaimError::Superseded);
+                }
+                let version = cell.version;
+                let head = Head::decode(&cell.value)?;
                 if (head.lineage, head.generation) != (self.lineage(), self.generation()) {
                     return Err(ClaimError::Superseded);
                 }
@@ -345,7 +437,7 @@ impl Claim {
             }
             let Some(head) = change(&self.head) else { return Ok(()) };
             self.in_doubt = true;
-            if let Swap::Stored(version) = self.store.swap(HEAD_KEY, Some(self.version), head.encode()?).await? {
+            if let Swap::Stored(version) = store.swap(key, Some(self.version), head.encode()?).await? {
                 (self.version, self.head, self.in_doubt) = (version, head, false);
             }
         }

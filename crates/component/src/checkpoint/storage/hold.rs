@@ -2,6 +2,8 @@
 //!
 //! A hold is an empty file named `hold-NUMBER-EXPIRY`. The holder writes it and then reads the head. The coordinator
 //! swaps the head and then lists the files. One of the two therefore sees the other's write.
+//!
+//! The number in the hold of a rebuild's shadow has a leading zero, so that the hold can be deleted with the shadow.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use crate::store::{Store, StoreError};
 /// A hold that is not released ends after this time.
 const LIFETIME_MS: u64 = 60 * 60 * 1_000;
 /// The interval at which a hold is renewed during a copy. Several renewals can fail before it ends.
-const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
+pub(super) const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
 
 /// Protects one checkpoint's files until it is released, or for an hour.
 #[must_use = "a hold that is not released wastes space for an hour"]
@@ -81,6 +83,41 @@ impl Hold {
 
 fn new_name(number: u64) -> String {
     format!("{HOLD_PREFIX}{number}-{}", now_ms() + LIFETIME_MS)
+}
+
+/// Writes a hold for a rebuild's shadow, and returns its name.
+pub(super) async fn add_for_shadow(store: &dyn Store, number: u64) -> Result<String, StoreError> {
+    let name = format!("{HOLD_PREFIX}0{number}-{}", now_ms() + LIFETIME_MS);
+    store.put_file(&name, Bytes::new()).await?;
+    Ok(name)
+}
+
+/// Renews a shadow's holds of these checkpoints, and releases its others.
+pub(super) async fn keep_for_shadow(store: &dyn Store, numbers: &[u64]) -> Result<(), StoreError> {
+    let mut old = store.list_files().await?;
+    old.retain(|name| is_for_shadow(name));
+
+    for number in numbers {
+        let name = add_for_shadow(store, *number).await?;
+        old.retain(|it| *it != name);
+    }
+    if old.is_empty() { Ok(()) } else { store.delete_files(&old).await }
+}
+
+pub(super) fn is_for_shadow(name: &str) -> bool {
+    name.strip_prefix(HOLD_PREFIX).is_some_and(|rest| rest.starts_with('0'))
+}
+
+/// Returns `true` if a shadow holds this checkpoint, and has time to renew the hold.
+pub(super) fn is_held_for_shadow(names: &[String], number: u64, now_ms: u64) -> bool {
+    let mut holds = names.iter().filter(|name| is_for_shadow(name)).filter_map(|name| parse(name));
+    holds.any(|(held, expiry)| held == number && expiry > now_ms + LIFETIME_MS / 4)
+}
+
+/// Returns `true` if a held checkpoint may share the files of the checkpoint `number`.
+pub(super) fn is_shared_by_held(names: &[String], number: u64, now_ms: u64) -> bool {
+    let mut holds = names.iter().filter_map(|name| parse(name));
+    holds.any(|(held, expiry)| held > number && expiry > now_ms)
 }
 
 /// Selects the files to delete: expired holds, and the parts of obsolete checkpoints that are not held. The result may

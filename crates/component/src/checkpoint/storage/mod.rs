@@ -13,6 +13,7 @@ mod open;
 mod restore;
 #[cfg(test)]
 mod run_tests;
+mod shadow;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
 pub use restore::restore_savepoint;
+pub use shadow::HeadStart;
 pub use watched::Watched;
 
 use crate::store::{Store, StoreError};

@@ -80,7 +80,7 @@ pub(super) fn plan(
         let since = firsts.as_ref().map(|firsts| firsts.get(&number).copied().unwrap_or(high));
         let selected = selections.as_ref().map(|offsets| offsets.get(&number).copied().unwrap_or(high));
         let first = first_offset(split, Log { low, high, since, selected, has_fixed_start })?;
-        bounds.is_start_later |= selected.is_some_and(|selected| first < selected.min(split.end.offset));
+        bounds.is_start_later |= !split.is_resumed && selected.is_some_and(|it| first < it.min(split.end.offset));
 
         if split.start.as_ref().is_none_or(|start| start.offset != first) {
             split.start = Some(Position::new(first, link.topic_id()));
@@ -119,6 +119,8 @@ fn first_offset(split: &ReplayedSplit<Position>, log: Log) -> Result<i64, String
     match (log.since, start) {
         _ if split.beyond_end > 0 => Err(format!("the last checkpoint has no exact offset for {id}; try again")),
         _ if log.high < end => Err(format!("{id} has lost the messages from offset {} on; {RESET}", log.high)),
+        (_, Some(start)) if split.is_resumed && start >= log.low.min(end) => Ok(start),
+        _ if split.is_resumed => Err(format!("messages of {id} were deleted before the replay reached them; {SINCE}")),
         (None, None) => match log.selected {
             // An older message, or offset 0, shows that none of the selected ones has been deleted.
             Some(first) if log.has_fixed_start && (first > log.low || log.low == 0) => Ok(first.min(end)),
@@ -188,6 +190,7 @@ mod tests {
             beyond_end: 0,
             records: 0,
             stops_itself: false,
+            is_resumed: false,
         };
         first_offset(&split, log)
     }

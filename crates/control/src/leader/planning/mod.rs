@@ -20,4 +20,5 @@ pub use input::input;
 pub use request::{CheckedPlan, PlanOutcome, PlanRequest, PlannerStatus};
 pub use rules::{PlanError, checked_plan};
 pub use split::has_same_tasks;
+pub(super) use standby::replace_standby;
 pub use standby::{StandbyPlacement, place_standby};

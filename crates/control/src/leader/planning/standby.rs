@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_types::cluster::UnixMillis;
+use squall_types::cluster::{TopologyName, UnixMillis};
 
 use super::input::{add_avoided, add_standby, input};
 use super::rules::{PlanError, checked_plan, fits_alone};
@@ -47,4 +47,31 @@ pub fn place_standby(
     let topology = candidate.current().version;
     let assignment = Assignment { version: parent.next(), parent, topology, places, unplaced };
     Ok(StandbyPlacement { candidate, assignment, plan })
+}
+
+/// Returns the next assignment of a topology's standby version, if it differs and places every executor.
+pub(in crate::leader) fn replace_standby(
+    state: &State,
+    workers: &Workers,
+    name: &TopologyName,
+    now: UnixMillis,
+) -> Option<Assignment> {
+    let standby = state.standby(name)?.other();
+    let input = input(state, workers, now);
+    let plan = checked_plan(&input).ok()?;
+
+    let planned = plan.assignments.get(&name.beside())?;
+    let is_same = standby.assignment().is_some_and(|current| current.places == planned.places);
+    if is_same || !planned.unplaced.is_empty() || !fits_alone(&input, &name.beside(), planned) {
+        return None;
+    }
+
+    let parent = standby.parent();
+    Some(Assignment {
+        version: parent.next(),
+        parent,
+        topology: standby.current().version,
+        places: planned.places.clone(),
+        unplaced: BTreeMap::new(),
+    })
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use squall_control::scaling::{Change, Decision, DecisionKind, Trial};
 use squall_control::{
-    Advance, Assign, Assignment, Audit, Autoscale, CellScope, Command, Line, LivenessChange, NewToken, Options,
-    Rebalance, RecoveryKind, ReplaceCell, RollbackReason, Scale, Submit, SwapCell, Target, TokenId, Unplaced, Upgrade,
-    UpgradeStep, WorkerRecord,
+    Advance, Assign, Assignment, Audit, Autoscale, CellScope, Command, Line, LivenessChange, MoveShadow, NewToken,
+    Options, Rebalance, RecoveryKind, ReplaceCell, RollbackReason, Scale, Submit, SwapCell, Target, TokenId, Unplaced,
+    Upgrade, UpgradeStep, WorkerRecord,
 };
 use squall_types::ComponentId;
 use squall_types::cluster::{
@@ -50,6 +50,7 @@ pub fn kind(command: &Command) -> &'static str {
         Command::RecordIncarnations { .. } => "record-lives",
         Command::SwapCell(_) => "swap-cell",
         Command::ReplaceCell(_) => "replace-cell",
+        Command::MoveShadow(_) => "move-shadow",
         Command::RewindClock(_) => "rewind-clock",
         Command::Registry(_) => "registry",
         Command::Autoscale(_) => "autoscale",
@@ -137,6 +138,12 @@ pub fn level_13() -> Vec<Command> {
     let key = "rejected/index".to_owned();
     let replacement = ReplaceCell { topology: name("words"), key, expected: Revision::new(9), value: [0, 255].into() };
     vec![Command::ReplaceCell(Box::new(replacement))]
+}
+
+/// Returns the samples of level 14, which have their own golden file.
+pub fn level_14() -> Vec<Command> {
+    let shadow = MoveShadow { name: name("words"), since: Revision::new(31), assignment: assignment() };
+    vec![Command::MoveShadow(Box::new(shadow))]
 }
 
 /// Returns the samples of level 7, which have their own golden file.

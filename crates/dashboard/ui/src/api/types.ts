@@ -560,6 +560,8 @@ export interface PipelineRequest {
   expected_revision?: number | null;
   /** The contents of the text files that the pipeline names, by relative path. */
   files?: { [key: string]: string };
+  /** Keeps the results so far, and applies the edit only to later rows. */
+  from_now_on?: boolean;
   /** A label for `squall apply --prune`. If empty, the pipeline keeps its label. */
   group?: string;
   /** Values that override those in `[params]`. */
@@ -618,6 +620,20 @@ export interface Queue {
   rows: number;
   /** The average number of blocked senders. */
   senders_waiting: number;
+}
+
+/** The progress of a rebuild beside the running version. */
+export interface RebuildProgress {
+  /** Whether the input arrives as fast as the rebuild reads it. */
+  cannot_catch_up: boolean;
+  /** The keys that they would delete, once that is known. */
+  deletions: number | null;
+  /** The number that it has yet to read, as far as it knows. */
+  left: number;
+  /** The records and stored rows that it has read. */
+  read: number;
+  /** The rows that sinks would write at the switch, once that is known. */
+  writes: number | null;
 }
 
 /** An amount of CPU and memory. */
@@ -1035,6 +1051,8 @@ export interface Upgrade {
   ends_at: string | null;
   /** The standby version's executors. */
   executors: Executor[];
+  /** Set while the new version replays the history. */
+  rebuild: RebuildProgress | null;
   /** The start of the stage, in RFC 3339. */
   since: string;
   /** The standby version's processes. */

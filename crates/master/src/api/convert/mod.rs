@@ -242,6 +242,7 @@ pub(crate) fn standby(standby: &StandbyVersion, reported: &SlotReports) -> v1::B
         executors: executors(standby.other()),
         slots: slots(standby.other(), reported),
         on_trial: false,
+        shadow: None,
     }
 }
 
@@ -259,6 +260,7 @@ pub(crate) fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOpti
         reset: Vec::new(),
         rebuild: None,
         delete_stale: false,
+        from_now_on: false,
         start_empty: false,
     }
 }

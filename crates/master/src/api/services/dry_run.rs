@@ -37,7 +37,14 @@ async fn preview(
     let notes = match &mut what {
         What::Submit(header) => {
             empty_start::check_new(core, header).await?;
-            edits::review(core, header).await?.notes()
+            let reviewed = edits::review(core, header).await?;
+
+            let mut notes = reviewed.notes();
+            if let Some(review) = reviewed.review.filter(|review| review.rebuilds) {
+                let name = read::topology(&header.description)?.name;
+                notes.extend(edits::history_notes(&review, &name, &core.leading()?.view().await?));
+            }
+            notes
         }
         What::Rollback(request) => {
             staged_rows::review_rollback(core, request).await?;

@@ -1,19 +1,24 @@
 //! Reviews the updates and rollbacks of pipelines. See [`squall_control::edit`].
 
 use serde_json::Value;
+use squall_control::edit::Role;
 use squall_control::edit::{self, Choices, Obstacle, PLAN, Plan, Review, UnsafeEdit};
+use squall_control::{Deployed, State, Supported};
 use squall_proto::v1;
 use squall_types::Timestamp;
 use squall_types::cluster::{TopologyName, TopologyVersion};
 use squall_types::topology::Topology;
+use squall_types::topology::rebuild::Mode;
 use squall_types::topology::settings::PIPELINE;
 
 use super::pipeline_input::{Input, latest};
 use super::read;
+use super::upgrade::{self, UpgradeOptions};
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
 use crate::health::progress::is_rebuilding;
 use crate::pipelines::compiler::own_binary;
+use crate::soft_state::View;
 
 /// The state machine refuses a larger description.
 const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
@@ -46,7 +51,8 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
     let new = is_reviewed.then(|| parse(&header.description));
     let Some((name, new, mut description)) = new.flatten() else { return Ok(Reviewed::default()) };
 
-    let old = latest(&core.read(), &name).map(|it| it.current().clone());
+    let old = replaced(&core.read(), &name).map(|it| it.current().clone());
+    let starts_beside = starts_beside(&core.read(), &name, &options);
     let Some(plan) = PLAN.get(&new.config) else {
         return check_without_plan(old.as_ref().map(|it| &*it.description), &options).map(|()| Reviewed::default());
     };
@@ -80,6 +86,7 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
             since: since(rebuild),
             discards_state: options.in_place && !old_plan.has_checkpoints,
             version: old.map_or(0, |old| old.version.get()),
+            starts_beside,
             ..choices(&options)
         };
 
@@ -91,6 +98,34 @@ pub(super) async fn review(core: &Core, header: &mut v1::SubmitHeader) -> Answer
 
     header.description = description;
     Ok(Reviewed { review: Some(review) })
+}
+
+/// Returns the version whose state an edit continues from. One that is still rebuilding is dropped instead.
+fn replaced<'a>(state: &'a State, name: &TopologyName) -> Option<&'a Deployed> {
+    if state.is_replaying(name) { state.topology(name) } else { latest(state, name) }
+}
+
+fn starts_beside(state: &State, name: &TopologyName, options: &v1::SubmitOptions) -> bool {
+    state.level() >= Supported::SHADOWS && upgrade::is_blue_green(state, name, true, UpgradeOptions::of(Some(options)))
+}
+
+/// Describes how much a rebuild would read, as far as the running version knows.
+pub(super) fn history_notes(review: &Review, name: &str, view: &View) -> Vec<String> {
+    let Some(report) = view.checkpoints.iter().find(|it| it.topology == name && review.rebuilds) else {
+        return Vec::new();
+    };
+
+    let mut notes = Vec::new();
+    for node in review.plan().nodes.iter().filter(|node| node.role == Role::Source) {
+        let before = review.renamed.iter().find(|(_, new)| *new == node.name).map_or(&node.name, |(old, _)| old);
+        let unit = if node.mode == Some(Mode::Stored) { "stored rows" } else { "records" };
+
+        if let Some(count) = report.stats.history.get(before).filter(|_| node.mode.is_some()) {
+            let bound = if review.plan().rebuild.since.is_some() { "at most" } else { "about" };
+            notes.push(format!("the rebuild reads {bound} {count} {unit} of `{}`", node.name));
+        }
+    }
+    notes
 }
 
 /// Returns `true` if an update keeps the file, or keeps none of the state. `plan` is that of `new`.
@@ -150,6 +185,7 @@ fn choices(options: &v1::SubmitOptions) -> Choices<'_> {
         rebuild: options.rebuild.is_some(),
         since: since(options.rebuild),
         delete_stale: options.delete_stale,
+        from_now_on: options.from_now_on,
         ..Choices::default()
     }
 }

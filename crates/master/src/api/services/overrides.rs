@@ -14,6 +14,8 @@ use squall_types::topology::Topology;
 use super::read;
 use crate::api::fault::{Answer, Fault};
 
+const DROP_OVERRIDES: &str = "`squall submit FILE --update --reset-parallelism` drops it";
+
 const KEY: &str = "before_rebalance";
 
 /// The size of a component.
@@ -174,9 +176,8 @@ pub(super) fn carry_over(running: &Deployed, next: &mut Submit) -> Answer<Vec<St
         let executors = current.parallelism;
         if new.parallelism == old.parallelism && (new.tasks == old.tasks || new.tasks >= executors) {
             let tasks = if new.tasks == old.tasks { current.tasks } else { new.tasks };
-            warnings.push(format!(
-                "{id} keeps parallelism {executors} from a rebalance or autoscaling; --reset-parallelism drops it"
-            ));
+            warnings
+                .push(format!("{id} keeps parallelism {executors} from a rebalance or autoscaling; {DROP_OVERRIDES}"));
             sizes.insert(id.clone(), Size { parallelism: executors, tasks });
             kept.components.insert(id, new);
         } else if new.parallelism != executors {
@@ -195,7 +196,7 @@ pub(super) fn carry_over(running: &Deployed, next: &mut Submit) -> Answer<Vec<St
     next.description = description.into();
     if kept.max_slots.is_some() {
         next.options.max_slots = max_slots;
-        warnings.push("the slot limit from a rebalance is kept; --reset-parallelism drops it".to_owned());
+        warnings.push(format!("the slot limit from a rebalance is kept; {DROP_OVERRIDES}"));
     }
     Ok(warnings)
 }

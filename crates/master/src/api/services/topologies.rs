@@ -240,7 +240,8 @@ fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> 
     // Without a standby period, the upgrade ends in a moment and clients should wait for that.
     let is_ending = standby.stage() == Stage::Wait && standby.standby_period().is_zero();
     let on_trial = is_ending || trial::judge(state, view, name, now) != Verdict::Passed;
-    Some(v1::Beside { on_trial, ..convert::standby(standby, &view.reported) })
+    let shadow = crate::health::shadows::progress(state, view, state.topology(name)?);
+    Some(v1::Beside { on_trial, shadow, ..convert::standby(standby, &view.reported) })
 }
 
 /// Returns the error for a topology that is missing from a state that may be stale.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_control::RollbackReason;
 use squall_control::leader::Verdict;
 use squall_control::leader::planning::place_standby;
 use squall_control::leader::platforms::{host_of, runs};
@@ -217,6 +218,21 @@ pub(crate) async fn await_trial(core: &Core, name: &TopologyName) -> Answer<Opti
         tokio::time::sleep(TRIAL_POLL).await;
     }
     Ok(None)
+}
+
+/// Like [`await_trial`], for an edit. That replaces a version which is still rebuilding.
+pub(crate) async fn make_way(core: &Core, name: &TopologyName) -> Answer<Option<Command>> {
+    let replaying = {
+        let state = core.read();
+        state.standby(name).filter(|_| state.is_replaying(name)).map(StandbyVersion::since)
+    };
+
+    match replaying {
+        Some(since) => {
+            Ok(Some(Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::Manual) }))
+        }
+        None => await_trial(core, name).await,
+    }
 }
 
 /// Proposes the command that [`await_trial`] has returned.

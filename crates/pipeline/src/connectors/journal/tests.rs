@@ -50,7 +50,8 @@ fn queue() -> String {
 
 #[test]
 fn edits_follow_from_the_roles_and_the_targets() {
-    let edit = |old: &str, new: &str| review(TOTALS, &TOTALS.replace(old, new), Choices::default());
+    let choices = Choices { from_now_on: true, ..Choices::default() };
+    let edit = |old: &str, new: &str| review(TOTALS, &TOTALS.replace(old, new), choices);
 
     assert!(edit("/a", "/b").unwrap().has_same_options);
     assert_eq!(edit(r#"journal = "totals""#, "journal = 'copy'").unwrap().from_now_on, ["out"]);

@@ -30,13 +30,13 @@ fn doubled(text: &str) -> String {
 }
 
 #[test]
-fn only_the_parts_that_are_connected_to_the_edit_are_rebuilt() {
+fn only_the_parts_that_the_edit_affects_are_rebuilt() {
     let other =
         "[spout.other]\ntype = 'stdin'\nfields = { n = 'int' }\n[sink.print]\ntype = 'stdout'\ninput = 'other'\n";
     let old = format!("{LOG}{ARCHIVE}{other}");
 
-    assert_eq!(modes(&old, &doubled(&old)), "archive=Mute out=Rewrite sales=Replay totals=Compute");
-    assert_eq!(modes(LOG, &old), "archive=Compute out=Rewrite sales=Replay totals=Compute");
+    assert_eq!(modes(&old, &doubled(&old)), "out=Rewrite sales=Replay totals=Compute");
+    assert_eq!(modes(LOG, &old), "archive=Compute sales=Replay");
     assert!(reviewed(&old, &old, rebuild()).unwrap_err().to_string().contains("`other` is a source of type stdin"));
 }
 
@@ -96,7 +96,7 @@ fn a_change_log_is_not_continued_with_other_values() {
     };
 
     let repeatable = with_log("sql = 'SELECT shop, max(cents) AS most FROM sales GROUP BY shop'");
-    assert!(modes(&repeatable, &doubled(&repeatable)).contains("archive=Mute"));
+    assert!(!modes(&repeatable, &doubled(&repeatable)).contains("archive"));
 
     for (bolt, cause) in [
         ("sql = 'SELECT shop, count(*) AS n, now() AS t FROM sales GROUP BY shop'", "the time"),
@@ -105,13 +105,13 @@ fn a_change_log_is_not_continued_with_other_values() {
         ("follow_clock = true\nsql = 'SELECT id FROM sales WHERE at > now()'", "`follow_clock`"),
     ] {
         let old = with_log(bolt);
-        for new in [&doubled(&old), &old] {
-            let refusal = reviewed(&old, new, rebuild()).unwrap_err();
-            assert!(refusal.to_string().contains(cause), "{refusal}");
-            assert!(refusal.next_step().contains("--reset archive"), "{refusal}");
+        assert!(!modes(&old, &doubled(&old)).contains("logged"));
 
-            reviewed(&old, new, Choices { reset: &["archive".to_owned()], ..rebuild() }).unwrap();
-        }
+        let refusal = reviewed(&old, &old, rebuild()).unwrap_err();
+        assert!(refusal.to_string().contains(cause), "{refusal}");
+        assert!(refusal.next_step().contains("--reset archive"), "{refusal}");
+
+        reviewed(&old, &old, Choices { reset: &["archive".to_owned()], ..rebuild() }).unwrap();
     }
 }
 
@@ -135,7 +135,8 @@ fn stale_keys_are_deleted_only_for_a_complete_result_in_an_unshared_target() {
 #[test]
 fn only_an_unchanged_version_can_take_over_a_running_rebuild() {
     let rebuilt = reviewed(LOG, LOG, rebuild()).unwrap();
-    let next = |text: &str| review(rebuilt.plan(), &Version::of(text).plan, Choices::default()).unwrap();
+    let from_now_on = Choices { from_now_on: true, ..Choices::default() };
+    let next = |text: &str| review(rebuilt.plan(), &Version::of(text).plan, from_now_on).unwrap();
 
     assert_eq!(next(&LOG.replace("first", "second")).plan(), rebuilt.plan());
     assert_eq!(next(&LOG.replace("least = 0", "least = 1")).plan().rebuild.after, None);
@@ -181,7 +182,8 @@ fn no_edit_drops_the_rows_that_are_not_due_yet() {
         assert!(!continues(&old, &new), "{new}");
         assert!(reviewed(&old, &new, rebuild()).is_err(), "{new}");
     }
-    assert!(reviewed(&old, &doubled(&old), rebuild()).unwrap_err().to_string().contains("`follow_clock`"));
+    assert!(reviewed(&old, &old, rebuild()).unwrap_err().to_string().contains("`follow_clock`"));
+    assert!(!modes(&old, &doubled(&old)).contains("due"));
     Version::of(&old).edit(&old.replace("at <= now()", "cents > 0 AND at <= now()"), &[]);
 }
 

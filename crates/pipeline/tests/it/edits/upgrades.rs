@@ -93,15 +93,16 @@ fn an_upgrade_leaves_no_stale_keys_unless_the_user_accepts_them() {
 }
 
 #[test]
-fn an_upgrade_is_refused_if_its_rebuild_is_impossible_or_would_include_an_edit() {
+fn an_upgrade_is_refused_if_its_rebuild_is_impossible_or_unwanted() {
     const HAVING: &str = "GROUP BY shop HAVING sum(cents) * 1.1 <= 110";
 
     let text = LOG.replace("GROUP BY shop", HAVING);
     assert!(upgrade_with(&text, &text, deleting()).unwrap().rebuilds);
 
-    let edited = upgrade(&text, &text.replace("> $least", ">= $least")).unwrap_err();
+    let from_now_on = Choices { from_now_on: true, ..Choices::default() };
+    let edited = upgrade_with(&text, &text.replace("> $least", ">= $least"), from_now_on).unwrap_err();
     assert!(edited.to_string().contains("sum(cents) * 1.1 in `totals`"), "{edited}");
-    assert!(edited.next_step().contains("with --rebuild"), "{}", edited.next_step());
+    assert!(edited.next_step().contains("remove any --from-now-on"), "{}", edited.next_step());
 
     let live = reading(MQTT).replace("GROUP BY shop", HAVING);
     let refusal = upgrade(&live, &live).unwrap_err();

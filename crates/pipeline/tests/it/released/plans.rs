@@ -178,6 +178,13 @@ fn differences(record: &Record, schemas: &BTreeMap<String, Value>) -> Vec<String
             facts.remove("replay");
         }
 
+        // A sink can learn to remember its keys.
+        if released["sink"]["remembers"].is_null()
+            && let Some(sink) = node.get_mut("sink").and_then(Value::as_object_mut)
+        {
+            sink.remove("remembers");
+        }
+
         for &key in &pinned {
             if node[key] != released[key] {
                 found.push(format!("`{key}` of {} was {}, and is {}", released["name"], released[key], node[key]));

@@ -371,7 +371,7 @@ pub fn a_partitioned_table_is_followed(server: &Postgres) {
     run.kill();
     run.edit("table = \"t\"", "table = \"low\"");
     run.start();
-    run.assert_fails("--reset t");
+    run.assert_fails("`t` must load its table again");
     run.start_with(&["--state", "state", "--reset", "t"]);
     run.assert_fails("has the changes of public.low as those of public.t");
 

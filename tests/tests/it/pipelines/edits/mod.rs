@@ -1,12 +1,17 @@
 //! Edits and rebuilds of pipelines between real servers.
 
+mod backlogs;
+mod brokers;
+mod ledger;
 mod logs;
 mod mysql;
 mod random;
 mod resets;
+mod shadows;
 mod tables;
 
 use squall_test_servers::{Broker, Kafka, Mysql, Postgres, S3, wait_for};
+use squall_tests::whole::Whole;
 
 use super::cdc::{Database, Run};
 
@@ -22,6 +27,34 @@ fn wait_for_rows(database: &Database<'_>, run: &Run, query: &str, expected: &str
 #[track_caller]
 fn wait_for_log(run: &Run, text: &str) {
     wait_for(text, || Some(run.log()).filter(|log| !log.contains(text)).map_or(Ok(()), Err));
+}
+
+/// Applies a pipeline, and returns the command's output.
+fn apply(cluster: &Whole, name: &str, text: &str, flags: &[&str]) -> Result<String, String> {
+    let file = cluster.folder().join(format!("{name}.toml"));
+    std::fs::write(&file, format!("name = '{name}'\ndeploy.keep_old = '1ms'\n{text}")).unwrap();
+
+    let output = cluster.squall(&[&["apply", file.to_str().unwrap(), "-o", "table"], flags].concat());
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+/// Waits until a query over results returns `expected` in its column `v`.
+#[track_caller]
+fn wait_for_value(cluster: &Whole, query: &str, expected: i64) {
+    wait_for(query, || match cluster.json(&["sql", "--cluster", query]) {
+        Ok(row) if row["v"] == expected => Ok(()),
+        other => Err(format!("{other:?} instead of {expected}\n{}", cluster.text(&["status"]))),
+    });
+}
+
+/// Adds sales to a file.
+fn sell(path: &std::path::Path, sales: &[(&str, i64)]) {
+    let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
+    for (shop, cents) in sales {
+        let line = format!("{}\n", serde_json::json!({ "shop": shop, "cents": cents }));
+        std::io::Write::write_all(&mut file, line.as_bytes()).unwrap();
+    }
 }
 
 /// Starts a run with its state directory and further flags.
@@ -46,6 +79,16 @@ fn tables_are_rebuilt_and_reconciled() {
 }
 
 #[test]
+fn edits_cover_the_history_and_a_dead_target_holds_up_nothing() {
+    let postgres = Postgres::start();
+    let cluster = Whole::start(1, 2);
+
+    shadows::a_total_is_rebuilt_beside_the_running_version(&cluster, &postgres);
+    backlogs::other_outputs_go_on(&cluster, &postgres);
+    ledger::run(&cluster, &postgres, 1, 2);
+}
+
+#[test]
 fn mysql_tables_follow_and_are_reconciled() {
     mysql::run_all(&Postgres::start(), &Mysql::start());
 }
@@ -61,7 +104,10 @@ fn topics_are_replayed_and_random_edits_leave_every_target_right() {
     logs::a_source_starts_at_a_time(&kafka);
     logs::a_rejected_message_is_sent_again(&kafka);
     resets::a_topic_with_a_group_is_read_again(&kafka, &postgres);
-    random::run(&kafka, &postgres, 1..2, 4);
+
+    let cluster = Whole::start(1, 3);
+    random::run(&cluster, &kafka, &postgres, 1..2, 4);
+    brokers::run(&cluster, &kafka);
 }
 
 #[test]
@@ -114,8 +160,14 @@ mod soak {
 
     #[test]
     #[ignore = "soak"]
+    fn a_ledger_in_three_pipelines_takes_ten_edits_with_kills() {
+        ledger::run(&Whole::start(3, 3), &Postgres::start(), u64::from(std::process::id()), 10);
+    }
+
+    #[test]
+    #[ignore = "soak"]
     fn three_hundred_random_edits_leave_every_target_right() {
         let seed = u64::from(std::process::id());
-        random::run(&Kafka::start(), &Postgres::start(), seed..seed + 3, 100);
+        random::run(&Whole::start(1, 3), &Kafka::start(), &Postgres::start(), seed..seed + 3, 100);
     }
 }

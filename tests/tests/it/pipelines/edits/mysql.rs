@@ -61,10 +61,12 @@ fn stale_keys_are_counted_and_deleted(postgres: &Postgres, mysql: &Mysql) {
     mysql.sql("ALTER TABLE copy MODIFY n int");
     wait_for_rows(mysql, &run, "SELECT n FROM copy WHERE id = 1", "1000");
 
+    // The sink deletes its own keys, and counts those of another writer.
+    mysql.sql("INSERT INTO copy (id) VALUES (101), (102)");
     run.edit("id <= 30", "id > 20");
     resume(&mut run, "--rebuild");
-    wait_for_log(&run, "has 20 keys that are not in the result");
-    wait_for_rows(mysql, &run, COPIED, "40|1|40");
+    wait_for_log(&run, "has 2 keys that are not in the result");
+    wait_for_rows(mysql, &run, COPIED, "22|21|102");
 
     run.stop();
     resume(&mut run, "--rebuild --delete-stale");

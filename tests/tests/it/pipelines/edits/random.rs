@@ -55,9 +55,7 @@ struct Trial<'a> {
 }
 
 /// Makes `edits` edits for each seed. The seeds run side by side.
-pub fn run(kafka: &Kafka, postgres: &Postgres, seeds: Range<u64>, edits: usize) {
-    let cluster = &Whole::start(1, 3);
-
+pub fn run(cluster: &Whole, kafka: &Kafka, postgres: &Postgres, seeds: Range<u64>, edits: usize) {
     std::thread::scope(|scope| {
         for seed in seeds {
             let name = format!("seed{seed}");
@@ -73,7 +71,7 @@ impl Trial<'_> {
         self.database.psql(TABLES);
         self.kafka.create_topic(&self.name, 3);
         self.write();
-        self.apply(self.version, "", &[]).unwrap();
+        self.apply(self.version, &[]).unwrap();
         self.verify();
 
         for number in 0..edits {
@@ -83,6 +81,7 @@ impl Trial<'_> {
             self.write();
             self.verify();
         }
+        self.cluster.json(&["kill", &self.name, "--after", "0s", "--wait"]).unwrap();
     }
 
     fn draw(&mut self) -> Version {
@@ -106,7 +105,7 @@ impl Trial<'_> {
 
         // Another query over the log may be accepted from now on, for which there is no model.
         if new.log.query == self.version.log.query && self.rng.percent(70) {
-            match self.apply(new, "", &[]) {
+            match self.apply(new, &["--from-now-on"]) {
                 Ok(()) => {
                     self.version = new;
                     return;
@@ -119,7 +118,7 @@ impl Trial<'_> {
         let victim = self.rng.percent(30).then(|| self.rng.below(3));
         let before = self.running_version();
         std::thread::scope(|scope| {
-            let rebuild = scope.spawn(|| self.apply(new, "", &["--rebuild", "--delete-stale"]).unwrap());
+            let rebuild = scope.spawn(|| self.apply(new, &["--rebuild", "--delete-stale"]).unwrap());
             let Some(victim) = victim else { return };
 
             wait_for("the switch", || {
@@ -135,7 +134,7 @@ impl Trial<'_> {
         self.version = new;
     }
 
-    /// Begins a rebuild that is too slow to finish, and returns to the current version.
+    /// Begins a rebuild that cannot finish, and returns to the current version.
     fn begin_and_roll_back(&mut self) {
         let log = Part { query: (self.version.log.query + 1) % QUERIES.len(), ..self.version.log };
         let slow = Version { log, ..self.version };
@@ -145,11 +144,13 @@ impl Trial<'_> {
         };
 
         std::thread::scope(|scope| {
-            let rebuild = scope.spawn(|| self.apply(slow, "rate = 0.01", &["--rebuild", "--delete-stale"]));
+            self.kafka.freeze();
+            let rebuild = scope.spawn(|| self.apply(slow, &["--rebuild", "--delete-stale"]));
             wait_for("the rebuild", is_rebuilding);
 
             self.database.psql("UPDATE sales SET cents = 59 - cents");
             wait_for("the rollback", || self.cluster.json(&["rollback", &self.name]));
+            self.kafka.resume();
             assert!(rebuild.join().unwrap().is_err(), "apply must not report a rebuild that has not finished");
         });
 
@@ -157,7 +158,7 @@ impl Trial<'_> {
         self.verify();
     }
 
-    fn apply(&self, version: Version, rate: &str, flags: &[&str]) -> Result<(), String> {
+    fn apply(&self, version: Version, flags: &[&str]) -> Result<(), String> {
         let name = &self.name;
         let url = &self.database.url;
         let fields = "id = 'int', shop = 'int', cents = 'int'";
@@ -175,7 +176,7 @@ impl Trial<'_> {
         let text = format!(
             "name = '{name}'\nparallelism = 2\n[checkpoints]\ninterval = '200ms'\n[deploy]\nkeep_old = '1ms'\n\
              [spout.{table}]\ntype = 'postgres-cdc'\nurl = '{url}'\ntable = 'sales'\nkey = ['id']\nfields = {{ {fields}{note} }}\n\
-             [spout.{log}]\ntype = 'kafka'\nbrokers = '{}'\ntopic = '{name}'\nfields = {{ {fields} }}\n{rate}\n\
+             [spout.{log}]\ntype = 'kafka'\nbrokers = '{}'\ntopic = '{name}'\nfields = {{ {fields} }}\n\
              [sink.archive]\ntype = 'postgres'\nurl = '{url}'\ninput = '{log}'\ntable = 'archive'\n{}{}",
             self.kafka.brokers(),
             part(version.table, table, "of_table"),

@@ -83,7 +83,7 @@ pub fn a_topic_with_a_group_is_read_again(kafka: &Kafka, server: &Postgres) {
 }
 
 /// Sends a request to JetStream, and asserts that it has succeeded.
-fn request(nats: &Broker, subject: &str, body: &str) {
+pub(super) fn request(nats: &Broker, subject: &str, body: &str) {
     let mut socket = TcpStream::connect(nats.address()).unwrap();
     let length = body.len();
     write!(socket, "CONNECT {{}}\r\nSUB answer 1\r\nPUB {subject} answer {length}\r\n{body}\r\n").unwrap();
@@ -138,7 +138,7 @@ pub fn a_replication_slot_takes_a_new_snapshot(server: &Postgres) {
     run.stop();
 
     run.edit("sum(cents)", "sum(cents * 2)");
-    run.start();
+    resume(&mut run, "--from-now-on");
     run.assert_fails("empty the target of `out`, and pass --reset sales");
 
     database.psql("TRUNCATE totals");

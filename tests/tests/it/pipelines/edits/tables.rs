@@ -45,21 +45,23 @@ pub fn new_and_changed_readers_get_all_rows(server: &Postgres) {
 
     let totals = "[bolt.totals]\nsql = 'SELECT shop, sum(cents) AS total FROM sales GROUP BY shop'\n";
     run.edit("[checkpoints]", &format!("{totals}{}[checkpoints]", sink("totals", "totals", "shop")));
-    run.start();
+    resume(&mut run, "--from-now-on");
     run.assert_fails("--rebuild");
 
     database.psql("INSERT INTO sales VALUES (41, 's0', 5), (42, 's0', 5); DELETE FROM sales WHERE id = 40");
-    resume(&mut run, "--rebuild");
+    run.start();
     wait_for_rows(&database, &run, "SELECT total FROM totals ORDER BY shop", "910 1000 1000 1000");
 
+    // The sink deletes its own keys, and counts those of another writer.
+    database.psql("INSERT INTO copy (id) VALUES (101), (102)");
     run.edit("id <= 30", "id > 20");
     resume(&mut run, "--rebuild");
-    wait_for_log(&run, "has 20 keys that are not in the result");
-    wait_for_rows(&database, &run, COPIED, "41|1|42");
+    wait_for_log(&run, "has 2 keys that are not in the result");
+    wait_for_rows(&database, &run, COPIED, "23|21|102");
 
     run.stop();
     run.start();
-    wait_for_log(&run, "has 20 keys that are not in the result");
+    wait_for_log(&run, "has 2 keys that are not in the result");
 
     // The stored rows lack the new field. The sink rejects the new row of key 25, which therefore keeps its old one.
     database.psql("ALTER TABLE copy ADD CHECK (id <> 25 OR note IS NULL)");
@@ -106,12 +108,18 @@ pub fn a_new_pipeline_finds_the_rows_that_were_deleted_meanwhile(server: &Postgr
 pub fn rejected_rows_prevent_a_deletion(server: &Postgres) {
     let (database, mut run) = start(server, "rejected", "");
     run.edit("id <= 30", "id <= 30 AND 1 / (id % 2) = 1");
-    resume(&mut run, "--rebuild --delete-stale");
-    wait_for_log(&run, "15 keys that are not in the result, perhaps because `chosen` has rejected rows");
+    run.start();
+    run.assert_fails("`chosen` rejects rows of the history after the edit, and `to_copy` would delete 15 keys");
     assert_eq!(database.psql(COPIED), "30|1|30");
 
+    // The sink does not know these keys.
+    run.start_with(&["--state", "second", "--delete-stale"]);
+    wait_for_log(&run, "15 keys that are not in the result, perhaps because `chosen` has rejected rows");
+    assert_eq!(database.psql(COPIED), "30|1|30");
+    run.stop();
+
     run.edit("[bolt.chosen]", "[bolt.chosen]\non_error = 'skip'");
-    resume(&mut run, "--rebuild --delete-stale");
+    run.start_with(&["--state", "third", "--delete-stale"]);
     wait_for_rows(&database, &run, COPIED, "15|1|29");
 }
 

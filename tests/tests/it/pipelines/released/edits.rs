@@ -41,7 +41,7 @@ fn the_stored_plan_and_layouts_refuse_unsafe_edits() {
         ("updating", ("AS s FROM accounts", "AS s FROM accounts WHERE n > 1"), "`total` or its input has changed"),
         ("revision", ("sum(id) AS s FROM sampled", "sum(n) AS s FROM sampled"), "`sum(id)` was removed"),
     ] {
-        let error = resume(name, &[edit], &[]).unwrap_err();
+        let error = resume(name, &[edit], &["--from-now-on"]).unwrap_err();
         assert!(error.contains(cause), "{error}");
     }
 }

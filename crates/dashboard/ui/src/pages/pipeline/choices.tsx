@@ -3,7 +3,10 @@
 import { useState } from "preact/hooks";
 import type { PipelineRequest } from "../../api/types";
 
-export type Choices = Pick<PipelineRequest, "rebuild" | "since_ms" | "delete_stale" | "reset" | "start_empty">;
+export type Choices = Pick<
+  PipelineRequest,
+  "rebuild" | "since_ms" | "delete_stale" | "from_now_on" | "reset" | "start_empty"
+>;
 
 interface ChoicesProps {
   /** Called when an input changes, which outdates the preview. */
@@ -14,6 +17,7 @@ interface ChoicesProps {
 export function EditChoices({ onChange, onSubmit }: ChoicesProps) {
   const [rebuild, setRebuild] = useState(false);
   const [deleteStale, setDeleteStale] = useState(false);
+  const [fromNowOn, setFromNowOn] = useState(false);
   const [since, setSince] = useState("");
   const [reset, setReset] = useState("");
 
@@ -23,6 +27,7 @@ export function EditChoices({ onChange, onSubmit }: ChoicesProps) {
       rebuild,
       since_ms: rebuild && since ? new Date(since).getTime() : null,
       delete_stale: rebuild && deleteStale,
+      from_now_on: !rebuild && fromNowOn,
       reset: reset.split(/[\s,]+/).filter(Boolean),
     });
   };
@@ -50,6 +55,12 @@ export function EditChoices({ onChange, onSubmit }: ChoicesProps) {
               <input type="datetime-local" value={since} onInput={(event) => setSince(event.currentTarget.value)} />
             </label>
           </>
+        )}
+        {!rebuild && (
+          <label>
+            <input type="checkbox" checked={fromNowOn} onInput={(event) => setFromNowOn(event.currentTarget.checked)} />
+            Keep the results so far, and apply it only to later rows <code>--from-now-on</code>
+          </label>
         )}
         <label>
           Components to start empty <code>--reset</code>

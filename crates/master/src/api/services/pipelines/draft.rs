@@ -64,12 +64,13 @@ impl Existing {
         self.topology.shape().origin().map_or("", |origin| &origin.group)
     }
 
-    /// Refuses an edit that this version or its readers cannot take.
+    /// Refuses an edit that this version or its readers cannot take. Returns `None` for the file that is already
+    /// rebuilding, so that its rebuild goes on.
     async fn review(
         &self,
         core: &Core,
         request: &v1::PipelineRequest,
-        source: &Source,
+        (source, hidden): (&Source, &Hidden),
         header: &v1::SubmitHeader,
         compiled: &Compiled,
     ) -> Answer<Option<Review>> {
@@ -78,6 +79,12 @@ impl Existing {
 
         // No flag that the review can ask for would help against this refusal.
         contracts::check(&core.read(), &description, contracts::Together::of(request))?;
+
+        let has_choice = request.rebuild.is_some() || request.from_now_on || !request.reset.is_empty();
+        let is_replaying = core.read().is_replaying(self.topology.name());
+        if is_replaying && !has_choice && self.compare(source, hidden, None).0.is_empty() {
+            return Ok(None);
+        }
 
         let mut update = v1::SubmitHeader { description, ..header.clone() };
         update.options.get_or_insert_default().update = true;
@@ -146,6 +153,9 @@ impl Existing {
 
         if review.is_some_and(|it| it.rebuilds) {
             return (diff + "~ rebuild\n", Edit::Rebuild);
+        }
+        if review.is_some_and(|it| !it.from_now_on.is_empty()) && diff.is_empty() {
+            return ("~ from now on\n".to_owned(), Edit::FromNowOn);
         }
 
         // A review sees through renames and connections, but not through secrets.
@@ -236,10 +246,11 @@ impl Draft {
         options.reset.clone_from(&request.reset);
         options.rebuild = request.rebuild;
         options.delete_stale = request.delete_stale;
+        options.from_now_on = request.from_now_on;
         options.start_empty = request.start_empty;
 
         let review = match &existing {
-            Some(existing) => existing.review(core, request, &source, &header, &compiled).await?,
+            Some(existing) => existing.review(core, request, (&source, &hidden), &header, &compiled).await?,
             None => None,
         };
 

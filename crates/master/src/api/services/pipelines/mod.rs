@@ -113,11 +113,15 @@ impl PipelinesService {
 
         empty_start::check_new(&self.0, &header).await?;
 
-        let finish = upgrade::await_trial(&self.0, &name).await?;
+        let finish = upgrade::make_way(&self.0, &name).await?;
         if finish.is_some() || activates {
             // These steps cannot be undone, so a change that would be refused must not get that far.
             dry_run::plan_after(&self.0, finish.clone(), v1::plan_request::What::Submit(header.clone())).await?;
         }
+
+        let latest_version = || input::latest(&self.0.read(), &name).map_or(0, |it| it.current().version.get());
+        // Dropping the version that the draft was compared with leaves the running one.
+        let is_dropped = self.0.read().is_replaying(&name) && latest_version() == change.version;
         if let Some(finish) = finish {
             upgrade::end_standby(&self.0, &name, finish).await?;
         }
@@ -128,8 +132,7 @@ impl PipelinesService {
 
         // Those steps change the revision. Another caller's edit also changes the version.
         let meta = ProposalMeta { expected: is_conditional.then(revision), ..meta };
-        let version = input::latest(&self.0.read(), &name).map_or(0, |it| it.current().version.get());
-        if is_conditional && version != change.version {
+        if is_conditional && !is_dropped && latest_version() != change.version {
             return Err(conflict(Revision::new(change.revision)).into());
         }
 
@@ -180,7 +183,7 @@ impl Pipelines for PipelinesService {
         let caller = read::context(&request)?.actor;
         let Draft { name, mut change, header, .. } = self.draft(request.get_ref(), caller.as_ref()).await?;
         if change.action() != Action::None {
-            let finish = upgrade::await_trial(&self.0, &name).await?;
+            let finish = upgrade::make_way(&self.0, &name).await?;
             change.revision = self.0.read().topology(&name).map_or(0, |it| it.revision().get());
             change.plan = Some(dry_run::plan_after(&self.0, finish, v1::plan_request::What::Submit(header)).await?);
         }
