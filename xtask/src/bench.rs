@@ -33,6 +33,8 @@ enum Suite {
     Growth(Arguments),
     /// Compare a rebuild over a file's history with the first run.
     Rebuild(Arguments),
+    /// Measure how long output pauses while an edit is rebuilt on a cluster.
+    Edit(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
     /// Compare the CPU time of Nexmark queries on a cluster with that in one process.
@@ -85,6 +87,7 @@ impl Options {
             Some(Suite::Sql(it)) => ("pipeline.adhoc", &it.args),
             Some(Suite::Growth(it)) => ("growth", &it.args),
             Some(Suite::Rebuild(it)) => ("rebuild", &it.args),
+            Some(Suite::Edit(it)) => ("edit_pause", &it.args),
             Some(Suite::Nexmark(it)) => ("nexmark", &it.args),
             Some(Suite::Cluster(it)) => ("nexmark.cluster", &it.args),
             Some(Suite::Kafka(it)) => ("nexmark.kafka", &it.args),
