@@ -34,7 +34,7 @@ pub(super) struct Request {
     pub is_implied: bool,
 }
 
-/// Plans the rebuild of the nodes that an edit affects, or of the whole pipeline if there is none.
+/// Plans the rebuild of the nodes that an edit affects, or of the whole pipeline without an edit.
 pub(super) fn plan<'a>(comparison: &Comparison<'a>, request: Request) -> Result<Modes<'a>, Obstacle> {
     let Request { has_since, from_savepoint, is_implied } = request;
     let plan = comparison.new;

@@ -122,7 +122,7 @@ impl Storage {
         }
     }
 
-    /// Reads the latest checkpoint in a shadow's head. Returns `None` if there is none, or its holds have expired.
+    /// Reads the latest checkpoint in a shadow's head. Returns `None` without one, or if its holds have expired.
     async fn head_start_in(&self, head: &Head) -> Result<Option<HeadStart>, StoreError> {
         let store = self.store();
         let Some(latest) = &head.latest else { return Ok(None) };
