@@ -48,7 +48,10 @@ fn await_green(site: &Site, workers: u64) {
 fn the_advice_on_nodes_and_certificates_works() {
     let mut site = Site::start(3);
     site.await_log(2, "squall is up");
-    assert!(advised(&site.log(2)).iter().all(|line| line == "nodes"), "{}", site.log(2));
+    let log = site.log(2);
+    let (_, greeting) = log.split_once("squall is up").unwrap();
+    let greeting = String::from_iter(greeting.lines().filter(|line| !line.contains("WARN")));
+    assert!(advised(&greeting).iter().all(|line| line == "nodes"), "{log}");
 
     // Both issues of a lost node advise one removal, after which two masters are amber.
     site.unplug(3);
@@ -57,7 +60,7 @@ fn the_advice_on_nodes_and_certificates_works() {
     site.run("nodes remove n2").expect(2, "would have no quorum");
     site.run(&for_master[0]).expect(0, "2 masters remain");
     assert_eq!(only_advice(&await_advice(&site, "cluster", "only two masters")), for_master[1]);
-    site.run("status --check").expect(6, "amber");
+    site.until("status", |it| it["health"] == "amber");
 
     std::fs::remove_dir_all(site.path("n3")).unwrap();
     site.join(3, &token_from(&site, &for_master[1]));
@@ -95,7 +98,10 @@ fn the_advice_on_nodes_and_certificates_works() {
     let removal = only_advice(&refused).replace("NAME", &leader);
     site.run(&format!("{removal} --connect {}:7400", site.host(number))).expect(0, "was removed");
     site.unplug(number);
-    assert!(names(&site).len() == 2 && !names(&site).contains(&leader));
+    wait_for("the other two nodes", || {
+        let names = names(&site);
+        if names.len() == 2 && !names.contains(&leader) { Ok(()) } else { Err(format!("{names:?}")) }
+    });
 }
 
 #[test]

@@ -94,10 +94,11 @@ fn a_wait_that_times_out_has_its_own_code_and_names_the_cause() {
     assert!(code == 1 && stderr.contains("cannot forget worker node-1: its daemon is running"), "{stderr}");
     super::support::until("status is green", || up.run("status --check").0 == 0);
 
-    // These workers never report that the topology has drained.
-    let (code, _, stderr) = up.run("kill word-count --after 1h --wait --wait-timeout 0s");
-    assert!(code == 4 && stderr.starts_with("error[SQ7006]: word-count is still stopping"), "{stderr}");
-    let (code, _, stderr) = up.run("activate word-count --wait");
+    // These workers never report that a topology has drained. One that waits for its first checkpoint would end at once.
+    assert_eq!(up.run(&format!("submit {} --wait", squall_tests::program("custom_grouping").display())).0, 0);
+    let (code, _, stderr) = up.run("kill orders --after 1h --wait --wait-timeout 0s");
+    assert!(code == 4 && stderr.starts_with("error[SQ7006]: orders is still stopping"), "{stderr}");
+    let (code, _, stderr) = up.run("activate orders --wait");
     assert!(code == 1 && stderr.contains("is killed"), "{stderr}");
     drop(first);
 }
