@@ -49,6 +49,19 @@ impl Line {
         Self(kept.into())
     }
 
+    /// Like [`lossy`](Self::lossy), but leaves out the middle of a long message, because its advice is at the end.
+    pub fn abridged(text: &str) -> Self {
+        const GAP: &str = " … ";
+        const END_BYTES: usize = 100;
+
+        if text.len() <= MAX_LINE_BYTES {
+            return Self::lossy(text);
+        }
+        let start = &text[..text.floor_char_boundary(MAX_LINE_BYTES - GAP.len() - END_BYTES)];
+        let end = &text[text.ceil_char_boundary(text.len() - END_BYTES)..];
+        Self::lossy(&[start, GAP, end].concat())
+    }
+
     /// Returns the text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -92,6 +105,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn an_abridged_message_keeps_its_cause_and_its_advice() {
+        let line = Line::abridged(&format!("the stream was trimmed: {}; use --since", "é".repeat(300)));
+        assert!(line.as_str().starts_with("the stream was trimmed") && line.as_str().ends_with("; use --since"));
+    }
 
     #[test]
     fn a_line_too_long_or_with_a_control_character_is_refused() {

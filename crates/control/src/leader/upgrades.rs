@@ -140,10 +140,12 @@ impl UpgradeView<'_> {
             if !report.restore_error.is_empty() {
                 return Some(RollbackReason::Unreadable {
                     slot: slot.clone(),
-                    message: Line::lossy(&report.restore_error),
+                    message: Line::abridged(&report.restore_error),
                 });
             }
-            report.failing.then(|| RollbackReason::Failing { slot: slot.clone(), message: Line::lossy(&report.text) })
+            report
+                .failing
+                .then(|| RollbackReason::Failing { slot: slot.clone(), message: Line::abridged(&report.text) })
         })
     }
 
@@ -183,13 +185,13 @@ impl UpgradeView<'_> {
             return Some(UpgradeStep::Undo(reason));
         }
         if let Progress::Failed(reason) = &opening {
-            return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
+            return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::abridged(reason))));
         }
 
         let waited = self.cluster_time.since(self.standby.since_at());
         let ends = match self.verdict {
             Verdict::Worse(reason) if worse_for >= Some(trial::OBSERVE) => {
-                return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
+                return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::abridged(reason))));
             }
             _ if self.is_opening && opening == Progress::Undecided => return None,
             Verdict::Worse(_) => Duration::MAX,
