@@ -141,56 +141,6 @@ fn restore_without_the_bucket(mut old: Site, s3: S3, ids: Range<u64>, count: u64
     await_count(&old, ids, count + 1);
 }
 
-#[test]
-fn a_full_backup_holds_the_files_of_the_bucket_and_a_kill_frees_them() {
-    let s3 = S3::start();
-    let mut site = Site::empty();
-    let line = format!("init --bucket s3://squall/state --s3-endpoint {}", s3.endpoint());
-    site.start_node_with(
-        1,
-        &line,
-        &[("AWS_ACCESS_KEY_ID", S3::ACCESS_KEY_ID), ("AWS_SECRET_ACCESS_KEY", S3::SECRET_ACCESS_KEY)],
-    );
-    site.await_log(1, "as a worker");
-    site.run("masters bucket").expect(0, "s3://squall/state");
-
-    start_texts(&site);
-    send(&site, 0..1_000);
-    await_count(&site, 0..1_000, 1);
-    assert!(!files(&s3).is_empty());
-    with_key(&site, "masters bucket set s3://squall/other", S3::SECRET_ACCESS_KEY).expect(1, "texts");
-
-    site.run("kill texts --wait").expect(0, "");
-    site.write("regrouped.toml", &format!("key_groups = 4096\n{TEXTS}"));
-    site.run("apply regrouped.toml --resume").expect(2, "key_groups = 1024");
-
-    // A removal must not hide that an object is damaged.
-    let damaged = files(&s3).remove(0);
-    s3.put(&format!("state/{damaged}"), "cut");
-    site.run("masters bucket remove").expect(0, "copying");
-    site.until("status", |it| mentions(it, "deleted or changed"));
-    site.until("masters bucket", |it| mentions(it, "remove --force"));
-    s3.delete(&format!("state/{damaged}"));
-    set_bucket(&site, &s3.endpoint());
-
-    site.run("checkpoints texts --killed --delete").expect(0, "");
-    wait_for("an empty bucket", || {
-        Some(files(&s3)).filter(|keys| !keys.is_empty()).map_or(Ok(()), |keys| Err(keys.join(" ")))
-    });
-
-    site.write("texts.jsonl", "");
-    start_texts(&site);
-    send(&site, 0..900);
-    await_count(&site, 0..900, 1);
-    a_forced_removal_loses_no_state_of_a_running_pipeline(&site, &s3, 900..1_000);
-
-    set_bucket(&site, &s3.endpoint());
-    site.run("restart texts").expect(0, "");
-    send(&site, 1_000..2_000);
-    await_count(&site, 0..2_000, 1);
-    restore_without_the_bucket(site, s3, 0..2_000, 1);
-}
-
 /// Follows the advice for a bucket that is lost. The caller's later restarts and restores check the state.
 fn a_forced_removal_loses_no_state_of_a_running_pipeline(site: &Site, s3: &S3, ids: Range<u64>) {
     assert!(!files(s3).is_empty());
@@ -309,5 +259,56 @@ mod soak {
 
         faults.every.store(0, Relaxed);
         restore_without_the_bucket(site, s3, 0..ids, 2);
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn a_full_backup_holds_the_files_of_the_bucket_and_a_kill_frees_them() {
+        let s3 = S3::start();
+        let mut site = Site::empty();
+        let line = format!("init --bucket s3://squall/state --s3-endpoint {}", s3.endpoint());
+        site.start_node_with(
+            1,
+            &line,
+            &[("AWS_ACCESS_KEY_ID", S3::ACCESS_KEY_ID), ("AWS_SECRET_ACCESS_KEY", S3::SECRET_ACCESS_KEY)],
+        );
+        site.await_log(1, "as a worker");
+        site.run("masters bucket").expect(0, "s3://squall/state");
+
+        start_texts(&site);
+        send(&site, 0..1_000);
+        await_count(&site, 0..1_000, 1);
+        assert!(!files(&s3).is_empty());
+        with_key(&site, "masters bucket set s3://squall/other", S3::SECRET_ACCESS_KEY).expect(1, "texts");
+
+        site.run("kill texts --wait").expect(0, "");
+        site.write("regrouped.toml", &format!("key_groups = 4096\n{TEXTS}"));
+        site.run("apply regrouped.toml --resume").expect(2, "key_groups = 1024");
+
+        // A removal must not hide that an object is damaged.
+        let damaged = files(&s3).remove(0);
+        s3.put(&format!("state/{damaged}"), "cut");
+        site.run("masters bucket remove").expect(0, "copying");
+        site.until("status", |it| mentions(it, "deleted or changed"));
+        site.until("masters bucket", |it| mentions(it, "remove --force"));
+        s3.delete(&format!("state/{damaged}"));
+        set_bucket(&site, &s3.endpoint());
+
+        site.run("checkpoints texts --killed --delete").expect(0, "");
+        wait_for("an empty bucket", || {
+            Some(files(&s3)).filter(|keys| !keys.is_empty()).map_or(Ok(()), |keys| Err(keys.join(" ")))
+        });
+
+        site.write("texts.jsonl", "");
+        start_texts(&site);
+        send(&site, 0..900);
+        await_count(&site, 0..900, 1);
+        a_forced_removal_loses_no_state_of_a_running_pipeline(&site, &s3, 900..1_000);
+
+        set_bucket(&site, &s3.endpoint());
+        site.run("restart texts").expect(0, "");
+        send(&site, 1_000..2_000);
+        await_count(&site, 0..2_000, 1);
+        restore_without_the_bucket(site, s3, 0..2_000, 1);
     }
 }

@@ -39,14 +39,6 @@ fn the_output_equals_that_of_storms_local_cluster() {
     await_output(&cluster, &["status"], &["SQ9053", "cannot serialize Samples$Batch for another JVM"]);
 }
 
-/// The cases share a cluster, which then has the binary and Storm's jars.
-#[test]
-fn updates_fail_no_tuple_and_faults_are_shown() {
-    let cluster = Whole::start(1, 1);
-    an_update_and_a_kill_fail_no_tuple(&cluster);
-    status_and_logs_show_errors_hung_calls_and_crashes(&cluster);
-}
-
 fn status_and_logs_show_errors_hung_calls_and_crashes(cluster: &Whole) {
     let project = Project::new();
     let main = ["-c", &format!("out={}", project.out()), "-c", &quick_workers(), "test.jar", "Faults"];
@@ -57,36 +49,6 @@ fn status_and_logs_show_errors_hung_calls_and_crashes(cluster: &Whole) {
 
     project.succeed(cluster.verb(&["jar", "--update", "-w", "0"]).args(main).arg("hang"));
     await_output(cluster, &["status"], &["SQ9054", "the database is slow", "a call has not returned for 4 s"]);
-}
-
-#[test]
-fn a_drain_delivers_an_untracked_tuple_or_reports_it() {
-    let project = Project::new();
-    let cluster = Whole::start(1, 2);
-    let mut submit = cluster.verb(&["jar", "--wait", "-c", &format!("out={}", project.out()), "-c", &quick_workers()]);
-    project.succeed(submit.args(["test.jar", "Untracked"]).arg(project.path("emitted")));
-    project.await_lines("object", 1);
-
-    let workers = cluster.json(&["workers"]).unwrap();
-    let busy = workers["workers"].as_array().unwrap().iter().find(|it| it["executors"].as_u64() > Some(0)).unwrap();
-    cluster.json(&["drain", busy["name"].as_str().unwrap(), "--wait"]).unwrap();
-    project.await_lines("text", 100);
-
-    let status = || String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
-    let is_reported = wait_for("the objects, or red status", || {
-        let objects = project.lines().iter().filter(|line| line.ends_with("object")).count();
-        let status = status();
-        let is_reported = status.starts_with("red") && status.contains("SQ8049") && status.contains("untracked tuples");
-        if objects == 100 || is_reported { Ok(is_reported) } else { Err(format!("{objects} objects; {status}")) }
-    });
-
-    // Further losses can still be on their way to the masters.
-    if is_reported {
-        wait_for("the acceptance", || {
-            cluster.json(&["accept-loss", "untracked"])?;
-            if status().starts_with("red") { Err(status()) } else { Ok(()) }
-        });
-    }
 }
 
 /// The expected lines, and that no message is lost, were recorded from Storm 2.8.3 with Nimbus and supervisors. It ran
@@ -243,5 +205,47 @@ mod soak {
         let (_, jvm) = running_slot(&cluster, 0);
         cluster.json(&["kill", "words", "-w", "1"]).unwrap();
         await_exit(jvm);
+    }
+
+    /// The cases share a cluster, which then has the binary and Storm's jars.
+    #[test]
+    #[ignore = "soak"]
+    fn updates_fail_no_tuple_and_faults_are_shown() {
+        let cluster = Whole::start(1, 1);
+        an_update_and_a_kill_fail_no_tuple(&cluster);
+        status_and_logs_show_errors_hung_calls_and_crashes(&cluster);
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn a_drain_delivers_an_untracked_tuple_or_reports_it() {
+        let project = Project::new();
+        let cluster = Whole::start(1, 2);
+        let mut submit =
+            cluster.verb(&["jar", "--wait", "-c", &format!("out={}", project.out()), "-c", &quick_workers()]);
+        project.succeed(submit.args(["test.jar", "Untracked"]).arg(project.path("emitted")));
+        project.await_lines("object", 1);
+
+        let workers = cluster.json(&["workers"]).unwrap();
+        let busy = workers["workers"].as_array().unwrap().iter().find(|it| it["executors"].as_u64() > Some(0)).unwrap();
+        cluster.json(&["drain", busy["name"].as_str().unwrap(), "--wait"]).unwrap();
+        project.await_lines("text", 100);
+
+        let status = || String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
+        let is_reported = wait_for("the objects, or red status", || {
+            let objects = project.lines().iter().filter(|line| line.ends_with("object")).count();
+            let status = status();
+            let is_reported =
+                status.starts_with("red") && status.contains("SQ8049") && status.contains("untracked tuples");
+            if objects == 100 || is_reported { Ok(is_reported) } else { Err(format!("{objects} objects; {status}")) }
+        });
+
+        // Further losses can still be on their way to the masters.
+        if is_reported {
+            wait_for("the acceptance", || {
+                cluster.json(&["accept-loss", "untracked"])?;
+                if status().starts_with("red") { Err(status()) } else { Ok(()) }
+            });
+        }
     }
 }

@@ -7,15 +7,6 @@ use squall_tests::whole::Whole;
 
 use super::support::{Project, files_in, metrics, quick_workers};
 
-/// The cases share a broker, and a cluster that then has the binary and Storm's jars.
-#[test]
-fn stops_lose_no_record_and_trident_stays_exact() {
-    let kafka = Kafka::start();
-    let cluster = Whole::start(1, 2);
-    a_spout_without_retries_hears_no_failure_at_a_stop(&kafka, &cluster);
-    trident_counts_exactly_once(&kafka, &cluster);
-}
-
 /// That none of the 2,000 records is lost was recorded from Storm 2.8.3 with Nimbus and supervisors. It ran `NoRetries`
 /// through the same steps, with a further kill and submission in the place of the restart, which Storm lacks.
 fn a_spout_without_retries_hears_no_failure_at_a_stop(kafka: &Kafka, cluster: &Whole) {
@@ -94,4 +85,18 @@ fn trident_counts_exactly_once(kafka: &Kafka, cluster: &Whole) {
     // The new version must be able to read the transactions of the old one.
     submit();
     add_round(3);
+}
+
+mod soak {
+    use super::*;
+
+    /// The cases share a broker, and a cluster that then has the binary and Storm's jars.
+    #[test]
+    #[ignore = "soak"]
+    fn stops_lose_no_record_and_trident_stays_exact() {
+        let kafka = Kafka::start();
+        let cluster = Whole::start(1, 2);
+        a_spout_without_retries_hears_no_failure_at_a_stop(&kafka, &cluster);
+        trident_counts_exactly_once(&kafka, &cluster);
+    }
 }

@@ -57,3 +57,38 @@ pub fn other_outputs_go_on(cluster: &Whole, postgres: &Postgres) {
         cluster.json(&["kill", name, "--after", "0s", "--wait"]).unwrap();
     }
 }
+
+pub fn a_full_backlog_holds_the_sources_and_loses_nothing(cluster: &Whole, postgres: &Postgres) {
+    let database = Database::create(postgres, "bounded");
+    database.psql("CREATE TABLE target (shop text, cents bigint)");
+
+    let path = cluster.folder().join("bounded.jsonl");
+    let file = format!(
+        "source.sales = {{ type = 'file', path = '{}', follow = true, fields = {{ shop = 'text', cents = 'int' }} }}
+         bolt.totals.sql = 'SELECT sum(cents) AS cents FROM sales'
+         result.totals = {{}}
+         sink.target = {{ type = 'postgres', url = '{}', input = 'sales', table = 'target', backlog = '4KiB' }}",
+        path.display(),
+        database.url,
+    );
+    let query = "SELECT cents AS v FROM bounded.totals";
+    sell(&path, &[("a", 1)]);
+    apply(cluster, "bounded", &file, &[]).unwrap();
+    database.wait_until("SELECT count(*) = 1 FROM target", || cluster.text(&["status"]));
+
+    postgres.psql("ALTER DATABASE bounded ALLOW_CONNECTIONS false");
+    postgres.psql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'bounded'");
+    sell(&path, &[("a", 1)]);
+    wait_for_value(cluster, query, 2);
+
+    sell(&path, &[("b", 1); 3_000]);
+    wait_for("the bound", || {
+        let status = cluster.text(&["status"]);
+        if status.contains("so the sources wait too") { Ok(()) } else { Err(status) }
+    });
+
+    postgres.psql("ALTER DATABASE bounded ALLOW_CONNECTIONS true");
+    database.wait_until("SELECT count(*) = 3002 FROM target", || cluster.text(&["status"]));
+    wait_for_value(cluster, query, 3_002);
+    cluster.json(&["kill", "bounded", "--after", "0s", "--wait"]).unwrap();
+}

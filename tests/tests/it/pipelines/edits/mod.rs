@@ -85,12 +85,8 @@ fn edits_cover_the_history_and_a_dead_target_holds_up_nothing() {
 
     shadows::a_total_is_rebuilt_beside_the_running_version(&cluster, &postgres);
     backlogs::other_outputs_go_on(&cluster, &postgres);
+    backlogs::a_full_backlog_holds_the_sources_and_loses_nothing(&cluster, &postgres);
     ledger::run(&cluster, &postgres, 1, 2);
-}
-
-#[test]
-fn mysql_tables_follow_and_are_reconciled() {
-    mysql::run_all(&Postgres::start(), &Mysql::start());
 }
 
 #[test]
@@ -169,5 +165,11 @@ mod soak {
     fn three_hundred_random_edits_leave_every_target_right() {
         let seed = u64::from(std::process::id());
         random::run(&Whole::start(1, 3), &Kafka::start(), &Postgres::start(), seed..seed + 3, 100);
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn mysql_tables_follow_and_are_reconciled() {
+        mysql::run_all(&Postgres::start(), &Mysql::start());
     }
 }
