@@ -29,6 +29,8 @@ enum Suite {
     Stdio(Arguments),
     /// Time a `GROUP BY` in `squall sql` over large and small files, and compare with DuckDB.
     Sql(Arguments),
+    /// Run everyday queries over CSV, JSON and Parquet, and compare answers and CPU times with DuckDB.
+    Everyday(Arguments),
     /// Run each operator at N and 10 N rows, with many keys and with one, and compare the CPU times.
     Growth(Arguments),
     /// Compare a rebuild over a file's history with the first run.
@@ -85,6 +87,7 @@ impl Options {
             Some(Suite::Pipeline(it)) => ("pipeline", &it.args),
             Some(Suite::Stdio(it)) => ("pipeline.stdio", &it.args),
             Some(Suite::Sql(it)) => ("pipeline.adhoc", &it.args),
+            Some(Suite::Everyday(it)) => ("everyday", &it.args),
             Some(Suite::Growth(it)) => ("growth", &it.args),
             Some(Suite::Rebuild(it)) => ("rebuild", &it.args),
             Some(Suite::Edit(it)) => ("edit_pause", &it.args),

@@ -1,0 +1,1 @@
+"""Everyday queries over files, beside DuckDB."""
