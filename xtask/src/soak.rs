@@ -30,9 +30,9 @@ pub enum Step {
     Kafka,
     /// The tests of the MySQL connector, on MariaDB.
     Mariadb,
-    /// More of Storm's examples, and a word count from Kafka under faults.
+    /// More of Storm's examples, updates and drains of a jar, Trident, and a word count from Kafka under faults.
     Storm,
-    /// Ten thousand random queries, compared with PostgreSQL.
+    /// Ten thousand random queries, compared with PostgreSQL, and others through columns and through rows.
     Queries,
     /// The listed expressions and random combinations of them, compared with Flink.
     Flink,
@@ -118,7 +118,8 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     if wanted(Step::Queries) {
         steps.run("queries", || {
             soak_tests("squall-operators", "random::soak::")?;
-            soak_tests("squall-pipeline", "agreement::soak::")
+            soak_tests("squall-pipeline", "agreement::soak::")?;
+            soak_tests("squall-pipeline", "precompute::soak::")
         });
     }
     if wanted(Step::Flink) {

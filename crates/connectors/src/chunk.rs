@@ -117,35 +117,35 @@ impl<O> Chunk<O> {
         mut decoded: impl FnMut(&O, usize),
     ) -> RecordBatch {
         let extra_count = self.extras.len().checked_div(self.messages.len()).unwrap_or(0);
-        let mut batch = RecordBatch::with_capacity(decoder.width() + extra_count, self.messages.len());
+        let mut batch = decoder.batch(self.messages.len(), extra_count);
 
         for (index, message) in self.messages.iter().enumerate() {
             let extras = &self.extras[index * extra_count..][..extra_count];
             let position = || position(index);
             if let Some(time) = message.appended_at {
-                batch.arrived_at(time);
+                batch.records.arrived_at(time);
             }
 
             let key = self.get(message.key.as_ref());
-            let rejected = batch.rejected().len();
+            let rejected = batch.records.rejected().len();
             match (self.get(message.value.as_ref()), message.invalid) {
-                (None, _) if !keys.keeps_tombstones => batch.skip(None),
-                (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
+                (None, _) if !keys.keeps_tombstones => batch.records.skip(None),
+                (value, Some(reason)) => batch.records.reject(value.unwrap_or_default(), position(), reason.to_owned()),
                 (value, None) if keys.is_table => decoder.upsert((key, value), extras, position, &mut batch),
                 (None, None) => decoder.null_message(extras, &mut batch),
                 (Some(value), None) => decoder.message(value, extras, position, &mut batch),
             }
-            if batch.rejected().len() > rejected {
+            if batch.records.rejected().len() > rejected {
                 if message.invalid.is_none() {
-                    batch.set_rejected_origin(Origin::Message, extras);
+                    batch.records.set_rejected_origin(Origin::Message, extras);
                 }
                 if let Some(key) = key {
-                    batch.set_rejected_key(key);
+                    batch.records.set_rejected_key(key);
                 }
             }
 
-            decoded(&message.origin, batch.records());
+            decoded(&message.origin, batch.records.records());
         }
-        batch
+        batch.finish()
     }
 }

@@ -1,12 +1,11 @@
 //! The traits that the options of every connector implement.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
-use squall_component::source::Precompute;
+
 use squall_formats::{FormatError, Pushdown};
 
 use crate::facts::{History, SinkFacts, SourceFacts, Writes};
@@ -126,12 +125,9 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
         self.add(topology, id, settings, &Pushdown::default())
     }
 
-    /// Returns options for the same source, which also does `work` as it decodes. Returns `None` if it cannot.
-    ///
-    /// That pays if one task decodes on several cores, because its reader runs on one.
-    fn precomputing(&self, work: Arc<dyn Precompute>) -> Option<Self> {
-        let _ = work;
-        None
+    /// Returns `true` if the source does the [work of its reader](Pushdown::precompute), and declares the fields for that.
+    fn precomputes(&self) -> bool {
+        false
     }
 
     /// Adds the source to a topology.

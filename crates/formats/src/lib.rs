@@ -25,7 +25,7 @@ mod search;
 mod size;
 
 pub use convert::{parse_json, parse_rounded, parse_text, parse_timestamp};
-pub use decode::{Decoder, Filter, Output, Pushdown};
+pub use decode::{BatchBuilder, Decoder, Filter, Output, Pushdown, typed_value};
 pub use encode::{Encoder, write_json, write_text, write_typed_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};

@@ -19,7 +19,7 @@ pub(crate) struct Setup {
     /// The name of the stream that carries the node's output.
     pub stream: &'static str,
     /// For each step, the table that it joins.
-    pub tables: Vec<Option<SharedTable>>,
+    pub tables: Vec<Option<Arc<SharedTable>>>,
     /// The query's time to live, if it applies to this node.
     pub ttl: Option<Duration>,
     /// See [`QueryOptions::keep_closed`](crate::QueryOptions::keep_closed).

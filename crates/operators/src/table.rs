@@ -9,11 +9,11 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use squall::{HealthReporter, Value};
-use squall_sql::physical::{JoinRange, Lookup};
+use squall_sql::physical::{JoinRange, Lookup, Step, Transform};
 
-use crate::Table;
 use crate::range::{Intervals, MIN_INDEXED_ROWS};
 use crate::transform::Checked;
+use crate::{QueryOptions, Table};
 
 /// The longest wait before a failed refresh is retried.
 const RETRY: Duration = Duration::from_secs(10);
@@ -47,10 +47,16 @@ impl Index {
         Self { rows, range, intervals }
     }
 
+    /// Returns all rows with a key, in the order of the table.
+    #[inline]
+    pub fn rows_of(&self, key: &[Value]) -> &[Vec<Value>] {
+        self.rows.get(key).map_or(&[], Vec::as_slice)
+    }
+
     /// Returns the rows that may match a stream's row with this key, in the order of the table.
     #[inline]
     pub fn candidates<'a>(&'a self, key: &[Value], row: &[Value]) -> impl Iterator<Item = &'a Vec<Value>> + use<'a> {
-        let rows = self.rows.get(key).map_or(&[][..], Vec::as_slice);
+        let rows = self.rows_of(key);
         let found = self.search(key, row);
         let scanned = if found.is_some() { &[] } else { rows };
 
@@ -173,9 +179,22 @@ pub(crate) struct SharedTable {
     loaded: Mutex<Weak<Loaded>>,
 }
 
+/// Returns the table that each step of a transform joins, if `options` has it.
+pub(crate) fn shared_tables(transform: &Transform, options: &QueryOptions) -> Vec<Option<Arc<SharedTable>>> {
+    let table = |(position, step): (usize, &Step)| {
+        let Step::Lookup(lookup) = step else { return None };
+        let table = options.tables.get(&lookup.table)?.clone();
+        let loader = Loader { table, lookup: lookup.clone(), range: JoinRange::of_lookup(transform, position) };
+        Some(Arc::new(SharedTable { loader, loaded: Mutex::default() }))
+    };
+    transform.steps.iter().enumerate().map(table).collect()
+}
+
 impl SharedTable {
-    pub fn new(table: Table, lookup: Lookup, range: Option<JoinRange>) -> Self {
-        Self { loader: Loader { table, lookup, range }, loaded: Mutex::default() }
+    /// Returns the latest rows if a task of this process has loaded them. This does not wait.
+    pub fn loaded(&self) -> Option<Arc<Index>> {
+        let loaded = self.loaded.try_lock()?.upgrade()?;
+        Some(Arc::clone(&loaded.index.lock()))
     }
 
     /// Returns a reader. Blocks until the table is loaded.

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_component::builder::SourceNeed;
 use squall_sql::Query;
-use squall_sql::physical::{
-    Demand, Emit, Input, JoinRange, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window,
-};
+use squall_sql::physical::{Demand, Emit, Input, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window};
 use squall_types::topology::settings::{EARLIER_STATE, SAME_KEY, STATE_LAYOUT};
 use squall_types::topology::{Component, Execution, Fields, Kind};
 
@@ -22,8 +20,9 @@ use crate::join::{AppendJoinBolt, JoinBolt};
 use crate::keep::KeepBolt;
 use crate::keyed::limit_lead;
 use crate::map::{MapBolt, WatermarkBolt};
+use crate::precompute::Precomputation;
 use crate::setup::{Planned, Setup};
-use crate::table::SharedTable;
+use crate::table::shared_tables;
 use crate::top_n::TopNBolt;
 use crate::window::{self, HeldWindowBolt, Panes, Sessions, WindowBolt};
 use crate::{BatchFunction, Corrections, QueryOptions};
@@ -68,8 +67,16 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
 }
 
 /// Like [`add_query`], for a plan that has been adapted to its readers. It leaves the sources' settings as they are.
-pub fn add_plan(builder: &mut TopologyBuilder, id: &str, plan: &PhysicalPlan, options: &QueryOptions) -> Added {
-    Instance::new(id, plan, options).add(builder)
+///
+/// `precomputed` has the work that sources do for the plan's nodes. Both then read one copy of each table.
+pub fn add_plan(
+    builder: &mut TopologyBuilder,
+    id: &str,
+    plan: &PhysicalPlan,
+    options: &QueryOptions,
+    precomputed: &[Arc<Precomputation>],
+) -> Added {
+    Instance { precomputed, ..Instance::new(id, plan, options) }.add(builder)
 }
 
 /// A plan that is being added to a topology.
@@ -80,11 +87,12 @@ pub(crate) struct Instance<'a> {
     pub options: &'a QueryOptions,
     /// A choice that a source must make before the query can start.
     open_choice: Option<String>,
+    precomputed: &'a [Arc<Precomputation>],
 }
 
 impl<'a> Instance<'a> {
     pub fn new(id: &str, plan: &'a PhysicalPlan, options: &'a QueryOptions) -> Self {
-        Self { plan, names: plan.component_names(id), options, open_choice: None }
+        Self { plan, names: plan.component_names(id), options, open_choice: None, precomputed: &[] }
     }
 
     fn add(self, builder: &mut TopologyBuilder) -> Added {
@@ -198,11 +206,7 @@ impl<'a> Instance<'a> {
     pub fn setup(&self, builder: &TopologyBuilder, index: usize, inputs: &[(String, String)]) -> Setup {
         let node = &self.plan.nodes[index];
         let is_last = index + 1 == self.plan.nodes.len();
-        let table = |(position, step): (usize, &Step)| {
-            let Step::Lookup(lookup) = step else { return None };
-            let range = JoinRange::of_lookup(&node.transform, position);
-            Some(SharedTable::new(self.options.tables.get(&lookup.table)?.clone(), lookup.clone(), range))
-        };
+        let precomputed = self.precomputed.iter().find(|work| work.node == index);
 
         Setup {
             node: node.clone(),
@@ -210,7 +214,8 @@ impl<'a> Instance<'a> {
             is_precomputed: is_precomputed(builder, inputs),
             on_error: self.options.on_error,
             stream: if is_last && node.output.is_retract() { CHANGES } else { "default" },
-            tables: node.transform.steps.iter().enumerate().map(table).collect(),
+            tables: precomputed
+                .map_or_else(|| shared_tables(&node.transform, self.options), |work| work.tables.clone()),
             ttl: self.options.ttl.filter(|_| self.plan.expires(index)),
             keep_closed: self.options.keep_closed,
             // A key's time to live counts from its last row, so no row may wait.
@@ -289,7 +294,8 @@ impl<'a> Instance<'a> {
             Operator::Partial(aggregation) => {
                 let upserts = self.plan.readers(index).find(|(_, reader)| reader.output.is_upsert());
                 let upserts = upserts.map(|(reader, _)| self.names[reader].as_str().into());
-                add::<PartialBolt>(builder, id, planned(setup, Partial { aggregation, upserts }))
+                let is_final = self.plan.readers(index).all(|(_, reader)| reader.emit == Emit::AtEnd);
+                add::<PartialBolt>(builder, id, planned(setup, Partial { aggregation, upserts, is_final }))
             }
             Operator::Aggregate(it) => add::<ConvertingAggregate>(builder, id, planned(setup, it)),
             Operator::Pair(it) if it.only_appends(node) => add::<AppendJoinBolt>(builder, id, planned(setup, it)),

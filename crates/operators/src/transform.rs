@@ -5,7 +5,7 @@ use std::sync::Arc;
 use squall::{BoltContext, Collector, IntoRow, Result, RowWriter, StreamHandle, Timestamp, Value};
 use squall_sql::Expr;
 use squall_sql::physical::{
-    FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Step, forget_repeats, set_arrival_number,
+    FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Operator, Step, forget_repeats, set_arrival_number,
 };
 
 use crate::setup::Setup;
@@ -181,7 +181,8 @@ impl Transformer {
             return Err(error.as_str().into());
         }
 
-        let open = |table: &Option<SharedTable>| table.as_ref().map(|table| table.open(context.health())).transpose();
+        let open =
+            |table: &Option<Arc<SharedTable>>| table.as_ref().map(|table| table.open(context.health())).transpose();
         let tables = setup.tables.iter().map(open).collect::<Checked<_>>()?;
 
         let mut transformer = Self::new(Arc::clone(setup), tables);
@@ -189,7 +190,7 @@ impl Transformer {
             // A task handles far less than a row per nanosecond, so its successor's numbers are greater.
             transformer.arrival = Some(context.now().micros().saturating_mul(1_000));
         }
-        if setup.is_precomputed {
+        if setup.is_precomputed && matches!(setup.node.operator, Operator::Map) {
             let remainder = Self::new(Arc::new(setup.remainder()), Vec::new());
             let mark = setup.node.transform.input.len();
             transformer.remainder = Some((mark, Box::new(remainder)));
@@ -263,7 +264,10 @@ impl Transformer {
         {
             return remainder.run_steps(input, each);
         }
-        self.run_steps(input, each)
+
+        // The steps append their columns where a source has put its own.
+        let width = if self.setup.is_precomputed { self.input().len() } else { input.len() };
+        self.run_steps(&input[..width], each)
     }
 
     #[inline]

@@ -14,7 +14,6 @@ use squall_connectors::registry::{
     self, Commits, DeclaredSink, OptionError, SinkConnector, SourceConnector, TableConnector, Visitor,
 };
 use squall_formats::Pushdown;
-use squall_operators::Precomputation;
 
 use crate::document::Node;
 use crate::options::{Reader, schema_of};
@@ -29,7 +28,7 @@ pub(crate) trait AnySource: Any + Send + Sync {
     fn is_acked(&self) -> bool;
     fn change_key(&self) -> Option<&[String]>;
     fn shares_reader(&self, other: &dyn AnySource) -> bool;
-    fn precomputing(&self, work: Precomputation) -> Option<Box<dyn AnySource>>;
+    fn precomputes(&self) -> bool;
     fn add_shared<'a>(
         &self,
         sources: &[(&str, &dyn AnySource)],
@@ -119,9 +118,8 @@ impl<T: SourceConnector> AnySource for Erased<T> {
         options_of(other).is_some_and(|other| self.0.shares_reader(other))
     }
 
-    fn precomputing(&self, work: Precomputation) -> Option<Box<dyn AnySource>> {
-        let options = self.0.precomputing(Arc::new(work))?;
-        Some(Box::new(Self(options)))
+    fn precomputes(&self) -> bool {
+        self.0.precomputes()
     }
 
     fn add_shared<'a>(

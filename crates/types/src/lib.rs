@@ -35,6 +35,7 @@ pub mod size;
 pub mod topology;
 mod tuple;
 mod value;
+pub mod vector;
 
 pub use backoff::Backoff;
 pub use batch::{Anchor, Batch, Behind, Mark, Route};

@@ -138,6 +138,22 @@ impl<Id> SpoutCollector<'_, Id> {
         stream.behind.extend(behind.map(|(offset, behind)| (first + offset, behind)));
     }
 
+    /// Counts rows that the next emitted row carries.  They take room, because they take time.
+    pub(crate) fn count_carried(&mut self, rows: usize) {
+        if let Sink::Lane(lane) = &mut self.sink
+            && rows > 0
+        {
+            lane.outputs.carried.push((lane.source, rows as u64));
+            lane.outputs.carried_in_call += rows as u64;
+            self.room = self.room.saturating_sub(rows);
+        }
+    }
+
+    /// Returns `true` if someone watches the emitted rows.
+    pub(crate) fn is_tapped(&self) -> bool {
+        matches!(&self.sink, Sink::Lane(lane) if lane.outputs.tap.is_some() || lane.outputs.live.taps.any_open())
+    }
+
     /// Returns `true` if the stream has a subscriber.
     pub(crate) fn has_readers(&self, stream: StreamHandle) -> bool {
         matches!(&self.sink, Sink::Lane(lane) if lane.outputs.has_subscribers(stream))

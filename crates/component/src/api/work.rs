@@ -203,6 +203,12 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Counts rows that the current row has carried as executed.
+    pub fn count_carried(&mut self, rows: usize) {
+        self.counts.rows += rows as u64;
+        self.counts.acked += if self.tracked { rows as u64 } else { 0 };
+    }
+
     /// Ends a successful call without advancing the cursor. The row is returned again once the outputs have room, so a
     /// bolt can emit more rows for it than fit in memory.
     pub fn repeat(&mut self) {

@@ -230,6 +230,10 @@ pub struct Outputs {
     pub rejects: Vec<(Rejecter, StreamHandle)>,
     /// The most records that a source should read in one call, if a receiver of its lane is slow.
     pub pace: Option<usize>,
+    /// The emitting task and the number of the rows that travel inside another row, until they are routed.
+    pub(crate) carried: Vec<(u16, u64)>,
+    /// The number of such rows in the current call.
+    pub(crate) carried_in_call: u64,
     /// The last floor, and the last watermark or idle mark. A new receiver gets them first.
     marks: [Option<Mark>; 2],
 }
@@ -251,6 +255,8 @@ impl Outputs {
             live: Arc::default(),
             rejects: Vec::new(),
             pace: None,
+            carried: Vec::new(),
+            carried_in_call: 0,
             marks: [None; 2],
         }
     }
@@ -506,6 +512,9 @@ impl Outputs {
         }
         if self.live.taps.any_open() {
             super::sampling::offer(&self.live.taps, &mut self.streams, &self.task_ids, now_ns);
+        }
+        for (source, rows) in self.carried.drain(..) {
+            count(source, rows);
         }
         for stream in &mut self.streams {
             if stream.rows == 0 || !stream.chained.is_empty() && !chained_too {

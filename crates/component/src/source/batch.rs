@@ -1,9 +1,13 @@
 //! A batch of decoded records, in the order in which they were read.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use squall_types::rejected::Origin;
+use squall_types::vector::Block;
 use squall_types::{RowWriter, Timestamp, Value};
+
+use super::Precompute;
 
 /// Consecutive records of one split. Build it on any thread and pass it to
 /// [`SourceCollector::batch`](super::SourceCollector::batch).
@@ -25,6 +29,21 @@ pub struct RecordBatch {
     pub(super) commits: Option<bool>,
     /// Whether the position can wait to be saved, if the batch has no records.
     pub(super) is_heartbeat: bool,
+    /// The rows, if they are held as columns. `values` is then empty.
+    folded: Option<Box<Folded>>,
+}
+
+/// The rows of a batch as columns, and the rows that can replace all of them.
+///
+/// A position can lie inside a batch, and each late row needs its own treatment. The source task therefore decides which
+/// of the two it emits.
+#[derive(Clone, Debug)]
+pub(super) struct Folded {
+    pub block: Block,
+    pub reduced: Arc<RecordBatch>,
+    /// See [`Reduction::carried`](super::Reduction::carried).
+    pub carried: usize,
+    bytes: usize,
 }
 
 /// A record that did not become a row.
@@ -68,6 +87,54 @@ impl RecordBatch {
     /// Creates an empty batch with space for `rows` rows.
     pub fn with_capacity(width: usize, rows: usize) -> Self {
         Self { width, values: Vec::with_capacity(width * rows), ..Self::default() }
+    }
+
+    /// Creates a batch of rows that have no values yet. [`with_block`](Self::with_block) adds them.
+    pub fn of_rows(rows: usize) -> Self {
+        Self { rows, ..Self::default() }
+    }
+
+    /// Gives the rows of a batch of width 0 their values, followed by nulls up to `width`.
+    ///
+    /// With `work`, the rows may stay columns, which only the source's task can read.
+    ///
+    /// # Panics
+    /// Panics if the batch has values already, or if `block` has another number of rows.
+    #[must_use]
+    pub fn with_block(mut self, block: Block, width: usize, work: Option<&dyn Precompute>) -> Self {
+        assert!(self.width == 0 && self.rows == block.rows(), "the block must have the values of the batch's rows");
+        self.width = width;
+
+        let Some(reduction) = work.filter(|_| self.rejected.is_empty()).and_then(|work| work.reduce(&block)) else {
+            self.fill(&block);
+            return self;
+        };
+
+        let mut reduced = Self { width, ..Self::of_rows(reduction.rows.rows()) };
+        reduced.fill(&reduction.rows);
+        if reduced.heap_bytes > 0 {
+            Value::release_sparse_blocks(&mut reduced.values);
+        }
+        let bytes = block.bytes() + reduced.bytes();
+        self.folded = Some(Box::new(Folded { block, reduced: Arc::new(reduced), carried: reduction.carried, bytes }));
+        self
+    }
+
+    fn fill(&mut self, block: &Block) {
+        let (values, heap_bytes) = block.to_rows(self.width);
+        self.values = values;
+        self.heap_bytes += heap_bytes;
+    }
+
+    pub(super) fn folded(&self) -> Option<&Folded> {
+        self.folded.as_deref()
+    }
+
+    /// Turns the columns into plain rows, if the batch has columns.
+    pub(super) fn unfold(&mut self) {
+        if let Some(folded) = self.folded.take() {
+            self.fill(&folded.block);
+        }
     }
 
     /// Appends a row.
@@ -139,6 +206,11 @@ impl RecordBatch {
 
     /// Keeps only the first `records` records.
     pub(super) fn truncate(&mut self, records: usize) {
+        if records >= self.records() {
+            return;
+        }
+        self.unfold();
+
         let gaps = self.gaps.iter().enumerate().take_while(|(index, gap)| gap.row as usize + index < records).count();
         self.gaps.truncate(gaps);
         self.rejected.truncate(self.gaps.iter().filter(|gap| gap.rejected).count());
@@ -190,6 +262,8 @@ impl RecordBatch {
 
     /// Appends each row's arrival time, or else `now`, to the row.
     pub(super) fn append_arrival_times(&mut self, now: Timestamp) {
+        self.unfold();
+
         let mut old = std::mem::take(&mut self.values).into_iter();
         self.values.reserve_exact(old.len() + self.rows);
         for row in 0..self.rows {
@@ -222,7 +296,8 @@ impl RecordBatch {
 
     /// Returns the approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
-        self.heap_bytes + self.values.capacity() * size_of::<Value>() + self.gaps.capacity() * size_of::<Gap>()
+        let folded = self.folded.as_ref().map_or(0, |folded| folded.bytes);
+        self.heap_bytes + self.values.capacity() * size_of::<Value>() + self.gaps.capacity() * size_of::<Gap>() + folded
     }
 
     /// Iterates over the rows.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use squall_engine::event_time::SplitClock;
 use squall_types::rejected::{Content, Undecoded};
+use squall_types::topology::Fields;
 use squall_types::{Behind, ComponentId, Message, Timestamp, Value};
 
 use super::batch::Gap;
@@ -61,13 +62,23 @@ impl Cursor {
         skipped
     }
 
+    /// Turns a batch of columns into rows, and returns the memory that this adds.
+    fn unfold(&mut self) -> usize {
+        let before = self.bytes();
+        if self.batch.folded().is_some() {
+            Arc::make_mut(&mut self.batch).unfold();
+        }
+        self.bytes().saturating_sub(before)
+    }
+
     /// Returns a run that has no rows.
     pub fn empty_run(&self) -> Run {
-        Run::new(StreamHandle::DEFAULT, self.batch.clone(), 0..0)
+        Run::new(StreamHandle::DEFAULT, Arc::default(), 0..0)
     }
 }
 
 /// The event time of the split that is being read.
+#[derive(Clone, Copy)]
 pub(super) struct Times {
     pub clock: SplitClock,
     /// The task's watermark. It is ahead of the split's watermark only if the split is new or was idle.
@@ -103,6 +114,30 @@ impl Times {
             OnLate::Divert => self.clock.raise(at),
         }
         None
+    }
+
+    /// Returns the event time after a whole batch, whose rows have these times. Returns `None` if one is not on time.
+    fn after_all(mut self, cursor: &Cursor, row_times: &[Timestamp], rules: &EventTime) -> Option<Self> {
+        let latest = self.now + rules.max_future;
+        let earliest = if rules.on_late == OnLate::Divert { self.watermark } else { Timestamp::MIN };
+        let mut gaps = cursor.gaps.iter().peekable();
+        let mut rows = row_times.iter().enumerate().peekable();
+
+        for record in 0..row_times.len() + cursor.gaps.len() {
+            let arrival = || cursor.batch.arrival(record);
+            if let Some(gap) = gaps.next_if(|gap| rows.peek().is_none_or(|(row, _)| gap.row as usize == *row)) {
+                if Timestamp::MIN < gap.time && gap.time <= latest {
+                    self.observe(gap.time, rules, arrival);
+                }
+                continue;
+            }
+
+            let (_, &at) = rows.next()?;
+            if !(earliest..=latest).contains(&at) || self.observe(at, rules, arrival).is_some() {
+                return None;
+            }
+        }
+        Some(self)
     }
 }
 
@@ -186,8 +221,30 @@ impl Intake {
         self.event_time.as_ref().filter(|(rules, _)| rules.computed.is_none()).map(|(_, field)| *field)
     }
 
+    /// Takes all records of a batch at once, if its [reduction](super::Reduction) has at most `max_rows` rows, and no
+    /// record needs more than to advance the event time.
+    pub fn take_reduced(&mut self, cursor: &mut Cursor, max_rows: usize, times: &mut Times) -> Option<Sorted> {
+        let folded = cursor.batch.folded().filter(|it| cursor.consumed() == 0 && it.reduced.len() <= max_rows)?;
+        if let Some((rules, field)) = &self.event_time {
+            let column =
+                folded.block.columns().get(*field).filter(|it| rules.computed.is_none() && it.nulls().is_none())?;
+            *times = times.after_all(cursor, &column.timestamps()?, rules)?;
+        }
+
+        let mut run = Run::new(StreamHandle::DEFAULT, Arc::clone(&folded.reduced), 0..folded.reduced.len());
+        run.carried = folded.carried;
+
+        let records = cursor.remaining() as u64;
+        self.late.rows += records;
+        self.records.add(records);
+        cursor.row = cursor.batch.len();
+        cursor.gap = cursor.gaps.len();
+        Some(Sorted { runs: vec![run], copied_bytes: 0, failed: false })
+    }
+
     /// Sorts the next records of a batch from `split`, at most `max_records` of them.
     pub fn sort(&mut self, split: &str, cursor: &mut Cursor, max_records: usize, times: &mut Times) -> Sorted {
+        let unfolded_bytes = cursor.unfold();
         let (batch, event_time) = (cursor.batch.clone(), self.event_time.take());
         let (first, remaining) = (cursor.row, cursor.remaining());
         let late = RecordBatch::new(self.width());
@@ -253,7 +310,10 @@ impl Intake {
         self.event_time = event_time;
         self.records.add((remaining - cursor.remaining()) as u64);
         times.behind = found.behind.len() + found.late.len();
-        self.runs(Run::new(StreamHandle::DEFAULT, batch, first..cursor.row), found, !ok)
+
+        let mut sorted = self.runs(Run::new(StreamHandle::DEFAULT, batch, first..cursor.row), found, !ok);
+        sorted.copied_bytes += unfolded_bytes;
+        sorted
     }
 
     /// Sends a late row to its stream. Returns `false` if the task must stop.
@@ -332,7 +392,8 @@ impl Intake {
 
     /// Returns the data from which a record can be decoded again.
     fn content(&self, bad: &RejectedRecord) -> Content {
-        let first_extra = self.own_width.checked_sub(bad.extras.len()).filter(|_| !bad.is_truncated);
+        let data_fields = self.own_fields().iter().take_while(|name| *name != Fields::PRECOMPUTED).count();
+        let first_extra = data_fields.checked_sub(bad.extras.len()).filter(|_| !bad.is_truncated);
         let Some((first_extra, origin)) = first_extra.zip(bad.origin.clone()) else { return Content::Derived };
 
         Content::Undecoded(Undecoded {

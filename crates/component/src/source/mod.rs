@@ -38,7 +38,7 @@ pub use batch::{RecordBatch, RejectedRecord};
 pub use change::{CHANGE, Change, key_of_each_group};
 pub(crate) use erased::{Erased, SourceFactory};
 pub use lost::LostInput;
-pub use precompute::{Precompute, precomputed_fields};
+pub use precompute::{Precompute, Reduction, precomputed_fields};
 pub use resend::Redecoder;
 pub use settings::{EventTime, OnLate, Rewind, SourceSettings};
 pub use shared::{Followers, Shared, SourceRegistry};

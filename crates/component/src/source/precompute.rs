@@ -2,25 +2,28 @@
 
 use std::fmt::Debug;
 
-use squall_types::Value;
 use squall_types::topology::Fields;
+use squall_types::vector::Block;
 
-/// The filters and expressions of a source's reader.
+/// The filters and expressions of a source's reader, in a form that runs over columns.
 ///
-/// The source appends [fields](precomputed_fields) to each row. The first is `true` if the row has passed the filters,
-/// and the others then hold the values. Otherwise all are null, and the reader evaluates the row itself. So only the
-/// reader rejects a row, and a source may leave out the work for any row.
+/// The source's stream has additional [fields](precomputed_fields). They are null in a plain row, which the reader
+/// evaluates itself. So only the reader rejects a row, and a source may leave out the work for any batch.
 pub trait Precompute: Debug + Send + Sync {
-    /// Returns the number of values for each row.
+    /// Returns the number of additional fields after the first.
     fn values(&self) -> usize;
 
-    /// Runs the first filter. Returns `None` if it fails.
-    fn test(&self, row: &[Value]) -> Option<bool>;
+    /// Returns the rows that have the same effect on the reader as those of `block`, or `None` if a row fails.
+    fn reduce(&self, block: &Block) -> Option<Reduction>;
+}
 
-    /// Appends the values of a row to `values`. Returns `false` if a filter drops the row or an expression fails.
-    ///
-    /// Set `has_passed` only if the thread's previous call was a [`test`](Self::test) that this row has passed.
-    fn compute(&self, row: &[Value], has_passed: bool, values: &mut Vec<Value>) -> bool;
+/// The rows that replace a whole batch.
+#[derive(Clone, Debug)]
+pub struct Reduction {
+    /// The rows, with the source's own fields and the additional ones.
+    pub rows: Block,
+    /// The number of further rows that they carry in an additional field. Metrics count these too.
+    pub carried: usize,
 }
 
 /// Returns the names of the fields that a source appends to its own.

@@ -380,7 +380,7 @@ impl Task {
                     break;
                 }
                 self.pieces.cap(out.pace().unwrap_or(usize::MAX));
-                match self.read(now_ns) {
+                match self.read(now_ns, out.is_tapped()) {
                     Ok(false) => continue,
                     Ok(true) => {}
                     Err(permit_ns) => {
@@ -397,7 +397,7 @@ impl Task {
 
     /// Processes the next report, and returns `true` if it had records. If the rate limit or a slow sink holds the
     /// records back, returns the time to try again as an error.
-    fn read(&mut self, now_ns: u64) -> Result<bool, u64> {
+    fn read(&mut self, now_ns: u64, is_tapped: bool) -> Result<bool, u64> {
         if self.current.is_none() {
             self.take_report(now_ns);
         }
@@ -428,7 +428,10 @@ impl Task {
         let (watermark, now) = (self.tracker.watermark, self.clock.timestamp(now_ns));
         let (clock, is_mostly_behind) = (self.tracker.clock(split), self.tracker.is_mostly_behind(split));
         let mut times = Times { clock, watermark, now, is_mostly_behind, behind: 0 };
-        let mut sorted = self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times);
+        let needs_each_row = is_tapped || self.settings.rate.is_some();
+        let reduced = if needs_each_row { None } else { self.intake.take_reduced(cursor, max_records, &mut times) };
+        let mut sorted =
+            reduced.unwrap_or_else(|| self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times));
         if remaining > 0 {
             let records = remaining - cursor.remaining();
             self.pieces.read(records, now_ns);

@@ -32,12 +32,14 @@ pub(super) struct Run {
     pub rows: Range<usize>,
     /// The batch's rows that were behind the split's watermark, in ascending order. Some may be outside `rows`.
     pub behind: Arc<[(usize, Behind)]>,
+    /// The number of further rows that the run's only row carries.
+    pub carried: usize,
 }
 
 impl Run {
     /// Creates a run in which no row is behind.
     pub fn new(stream: StreamHandle, batch: Arc<RecordBatch>, rows: Range<usize>) -> Self {
-        Self { stream, batch, rows, behind: Arc::default() }
+        Self { stream, batch, rows, behind: Arc::default(), carried: 0 }
     }
 }
 
@@ -108,6 +110,7 @@ impl<T> Window<T> {
         // Moving saves nothing for the single rows of an unordered window.
         let copies = may_replay || !self.ordered;
         let (root, run) = self.send(out.capacity())?;
+        out.count_carried(run.carried);
         let Run { stream, rows, behind, .. } = run;
         let (stream, rows, behind) = (*stream, rows.clone(), behind.clone());
         let range = rows.clone();

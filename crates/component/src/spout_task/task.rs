@@ -289,8 +289,11 @@ impl<S: Spout> SpoutTask<S> {
         };
         match outcome {
             Ok(next) => {
-                let emitted = u64::from(env.outputs.emitted());
+                let carried = std::mem::take(&mut env.outputs.carried_in_call);
+                let emitted = u64::from(env.outputs.emitted()) + carried;
                 self.run.emitted += emitted;
+                // The ledger counts only the row that carries them.
+                self.run.acked += if self.ledger.is_some() { carried } else { 0 };
                 if self.info.checkpoints && self.ledger.is_none() && self.keeper.is_none() {
                     self.uncommitted.0 += emitted;
                     self.emitted_ns.0 += u128::from(emitted) * u128::from(env.now_ns);

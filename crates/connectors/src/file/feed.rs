@@ -40,12 +40,11 @@ impl<P: Send + 'static> Sender<P> {
     pub fn chunk(&self, split: SplitHandle, position: P, chunk: Chunk) -> bool {
         let mut decoder = self.decoder.clone();
         self.submit(chunk.memory(), move || {
-            let mut batch = RecordBatch::with_capacity(decoder.width(), chunk.records());
-            decoder.chunk(&chunk, &mut batch);
+            let mut records = decoder.batch(chunk.records(), 0);
+            decoder.chunk(&chunk, &mut records);
+
             // The query runs again with other types, so errors that these types cause must not be reported.
-            if decoder.is_contradicted() {
-                batch = RecordBatch::new(decoder.width());
-            }
+            let batch = if decoder.is_contradicted() { RecordBatch::new(decoder.width()) } else { records.finish() };
             Event::Batch(split, position, batch)
         })
     }

@@ -1,7 +1,7 @@
 //! The file source and its options.
 
 use std::collections::VecDeque;
-use std::panic::{RefUnwindSafe, UnwindSafe};
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{mem, thread};
@@ -12,8 +12,8 @@ use squall::{
     Column, Discovery, Next, OnError, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
     SpoutDeclarer, TopologyBuilder,
 };
-use squall_component::source::{Precompute, precomputed_fields};
-use squall_formats::{Audit, DecodeOptions, Decoder, Format, Pushdown, SourceOptions};
+
+use squall_formats::{Audit, DecodeOptions, Decoder, Pushdown, SourceOptions};
 
 use super::archive::Originals;
 use super::feed::Feed;
@@ -66,13 +66,7 @@ pub struct FileSourceOptions {
     #[doc(hidden)]
     #[serde(skip)]
     pub audit: Option<Arc<Audit>>,
-    #[serde(skip)]
-    precompute: Option<Arc<dyn Precompute>>,
 }
-
-// Released programs may rely on these. Only `precompute` lacks them, and nothing changes it once it is set.
-impl UnwindSafe for FileSourceOptions {}
-impl RefUnwindSafe for FileSourceOptions {}
 
 impl<'de> Deserialize<'de> for FileSourceOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -94,7 +88,6 @@ impl FileSourceOptions {
             keyless: false,
             decode,
             audit: None,
-            precompute: None,
         }
     }
 
@@ -126,14 +119,11 @@ impl FileSourceOptions {
 
         let source = self.source_options().on_error(on_error);
         let options = self.decode.for_path(&self.path);
-        let mut decoder = match &self.audit {
+        let decoder = match &self.audit {
             Some(audit) => audit.decoder(&options, pushdown).map_err(first_error)?,
             None => Decoder::for_source(&options, source, pushdown).map_err(first_error)?,
         };
-        if let Some(work) = &self.precompute {
-            fields.extend(precomputed_fields(&**work));
-            decoder.set_precompute(Arc::clone(work));
-        }
+        fields.extend(pushdown.precomputed_fields());
 
         let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.loss_option());
         Ok(move || FileSource {
@@ -191,12 +181,8 @@ impl SourceConnector for FileSourceOptions {
         (self.keyless || !self.key.is_empty()).then_some(&self.key[..])
     }
 
-    fn precomputing(&self, work: Arc<dyn Precompute>) -> Option<Self> {
-        let is_parquet = self.decode.for_path(&self.path).format == Some(Format::Parquet);
-        if is_parquet || self.change_key().is_some() {
-            return None;
-        }
-        Some(Self { precompute: Some(work), ..self.clone() })
+    fn precomputes(&self) -> bool {
+        self.change_key().is_none()
     }
 
     fn add<'a>(

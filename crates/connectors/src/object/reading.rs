@@ -287,13 +287,10 @@ impl<O: Origin> Reading<O> {
                     let (row, done) = (reader.row(), (reader.progress() * split.size as f64) as u64);
                     self.begin(split, Position::Row(0))?;
                     split.position = Position::Row(row);
+                    let bytes = columns.bytes;
                     let (handle, position, mut decoder) = (split.handle, split.position, self.sender.decoder.clone());
-                    // The values and their rows exist together while the job runs.
-                    let is_sent = self.sender.submit(2 * columns.bytes, move || {
-                        let mut batch = RecordBatch::with_capacity(decoder.width(), columns.rows);
-                        columns.decode(&mut decoder, &mut batch);
-                        Event::Batch(handle, position, batch)
-                    });
+                    let job = move || Event::Batch(handle, position, columns.decode(&mut decoder));
+                    let is_sent = self.sender.submit(bytes, job);
                     (is_sent, done)
                 }
                 other => return Ok(other.map(|_| false)),

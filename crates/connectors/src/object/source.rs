@@ -150,7 +150,7 @@ impl<O: Origin> SourceFactory<O> {
             true => Decoder::typed(options, pushdown).map_err(|mut errors| errors.swap_remove(0)),
             false => Decoder::new(options, pushdown),
         };
-        let fields = columns.into_iter().map(|column| column.name).collect();
+        let fields = columns.into_iter().map(|column| column.name).chain(pushdown.precomputed_fields()).collect();
         Ok(Self { origin, follow, on_loss, fields, decoder: decoder.map_err(option_error)?, is_parquet })
     }
 

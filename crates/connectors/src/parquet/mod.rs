@@ -1,7 +1,7 @@
 //! Reads and writes Parquet files.
 
-mod column;
 mod dictionary;
+mod nulls;
 mod read;
 #[cfg(test)]
 mod tests;

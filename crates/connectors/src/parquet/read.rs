@@ -8,61 +8,47 @@ use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use squall::{RecordBatch, Value};
-use squall_formats::Decoder;
+use squall_formats::{Decoder, typed_value};
+use squall_types::vector::{Block, Vector};
 
-use super::column::Column;
-use super::types::{self, Place};
+use super::nulls::coalesce;
+use super::types::{self, Place, column_type};
 use super::values::{self, Values};
 
 /// The size of a row is unknown until it is read, so batches start small and grow towards these limits.
 const FIRST_ROWS: usize = 16;
-const MAX_ROWS: usize = 4_096;
-const BATCH_BYTES: usize = 512 << 10;
-/// Columns become rows in blocks of this size, which stay in the CPU's cache.
-const BLOCK_ROWS: usize = 64;
+const MAX_ROWS: usize = 8_192;
+/// The memory of a batch in the form of rows. Its columns take far less.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// Consecutive rows of a file.
 pub(crate) struct Columns {
     name: Arc<str>,
     /// The number of rows before these.
     start: u64,
-    pub rows: usize,
     /// The values of each field.
-    fields: Vec<Column>,
-    /// An estimate of the memory that the values take as rows.
+    fields: Block,
+    /// An estimate of the memory that the job and its result hold.
     pub bytes: usize,
-    heap_bytes: usize,
 }
 
 impl Columns {
     /// Converts the rows. Rejected ones have the position `NAME:ROW`, counted from 1.
-    pub(crate) fn decode(mut self, decoder: &mut Decoder, out: &mut RecordBatch) {
-        let width = self.fields.len();
-        let is_converted = (0..width).all(|it| self.fields[it].all(decoder.needs_no_conversion(it, self.heap_bytes)));
-        let mut block = vec![Value::Null; BLOCK_ROWS.min(self.rows) * width];
-        for first in (0..self.rows).step_by(BLOCK_ROWS) {
-            for (field, column) in self.fields.iter_mut().enumerate() {
-                column.move_to(first, &mut block[field..], width);
-            }
-            for offset in 0..BLOCK_ROWS.min(self.rows - first) {
-                let row = &mut block[offset * width..][..width];
-                if is_converted {
-                    decoder.converted_row(row, out);
-                } else {
-                    let position = || format!("{}:{}", self.name, self.start + (first + offset) as u64 + 1);
-                    decoder.typed_row_within(self.heap_bytes, |field| &row[field], position, out);
-                }
-            }
-            if self.heap_bytes > 0 {
-                block.iter_mut().filter(|value| value.heap_bytes() > 0).for_each(|value| *value = Value::Null);
-            }
+    pub(crate) fn decode(self, decoder: &mut Decoder) -> RecordBatch {
+        if let Some(block) = decoder.typed_block(&self.fields) {
+            return decoder.batch_of(&block);
         }
-        // The values that are left own no memory, so their destructors would only cost time.
-        for column in self.fields {
-            if let Column::Values(values) = column {
-                values.into_iter().for_each(std::mem::forget);
-            }
+
+        let mut batch = decoder.batch(self.fields.rows(), 0);
+        let mut row = Vec::new();
+        for index in 0..self.fields.rows() {
+            row.clear();
+            row.extend(self.fields.columns().iter().map(|column| typed_value(column, index)));
+
+            let position = || format!("{}:{}", self.name, self.start + index as u64 + 1);
+            decoder.typed_row(|field| &row[field], position, &mut batch);
         }
+        batch.finish()
     }
 }
 
@@ -117,7 +103,16 @@ impl ParquetReader {
         let places = types::places(columns);
         let names: Vec<_> = places.iter().map(|place| place.path.as_str()).collect();
         let selected = decoder.select_columns(&names).map_err(|reason| format!("{name}: {reason}"))?;
-        let selected = selected.iter().map(|all| all.iter().map(|index| places[*index].clone()).collect()).collect();
+        let mut selected: Vec<Vec<Place>> =
+            selected.iter().map(|all| all.iter().map(|index| places[*index].clone()).collect()).collect();
+        for (field, alternatives) in selected.iter_mut().enumerate() {
+            let is_valid =
+                |it: &Place| column_type(&columns[it.column]).is_some_and(|it| decoder.skips_column(field, it));
+            if alternatives.iter().all(|place| place.keys.is_empty() && is_valid(place)) {
+                alternatives.clear();
+            }
+        }
+
         let folders = decoder.folder_values(name).map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());
         Ok(Self {
@@ -176,33 +171,31 @@ impl ParquetReader {
     }
 
     fn read(&mut self, rows: usize) -> Result<Columns> {
-        let mut fields = Vec::with_capacity(self.readers.len());
+        let mut fields = Block::new(rows, self.readers.len());
         let schema = self.file.metadata().file_metadata().schema().get_fields();
         for (index, (alternatives, columns)) in self.readers.iter_mut().zip(&self.selected).enumerate() {
-            let mut field: Option<Column> = None;
-            for (reader, place) in alternatives.iter_mut().zip(columns) {
+            for (number, (reader, place)) in alternatives.iter_mut().zip(columns).enumerate() {
                 let mut values = reader(rows)?;
-                if values::is_local_time(&schema[place.column]) {
-                    values.convert_timestamps(|time| self.decoder.in_timezone(index, time));
-                }
-                if values.len() != rows {
+                if values.rows() != rows {
                     return Err(ParquetError::EOF("a column has fewer rows than its row group".to_owned()));
                 }
-                field = Some(match field {
-                    Some(earlier) => earlier.or(values),
-                    None => values,
-                });
+                if self.decoder.has_timezone(index) && values::is_local_time(&schema[place.column]) {
+                    values = Vector::from_iter((0..rows).map(|row| match values.value(row) {
+                        Value::Timestamp(time) => Value::Timestamp(self.decoder.in_timezone(index, time)),
+                        other => other,
+                    }));
+                }
+                fields.set(index, if number == 0 { values } else { coalesce(&fields.columns()[index], &values) });
             }
-            fields.push(field.unwrap_or(Column::Values(Vec::new())));
         }
         for (field, value) in &self.folders {
-            fields[*field] = Column::Values(vec![value.clone(); rows]);
+            fields.set(*field, Vector::constant(value.clone(), rows));
         }
-        let heap: usize = fields.iter().map(Column::heap_bytes).sum();
-        let bytes = heap + rows * fields.len() * size_of::<Value>();
+
+        let bytes = fields.bytes() + rows * self.decoder.width() * size_of::<Value>();
         self.batch_rows = (BATCH_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS.min(self.batch_rows * 4));
         let start = self.row;
         self.row += rows as u64;
-        Ok(Columns { name: self.name.clone(), start, rows, fields, bytes, heap_bytes: heap })
+        Ok(Columns { name: self.name.clone(), start, fields, bytes })
     }
 }

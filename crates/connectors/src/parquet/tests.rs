@@ -77,7 +77,9 @@ fn read_with(content: &[u8], from: usize, options: serde_json::Value) -> Result<
     let mut reader = ParquetReader::new(file, "f", &decoder, from as u64)?;
     let mut batch = RecordBatch::new(decoder.width());
     while let Some(columns) = reader.next()? {
-        columns.decode(&mut decoder, &mut batch);
+        let part = columns.decode(&mut decoder);
+        part.rows().for_each(|row| batch.push(row.to_vec()));
+        part.rejected().iter().for_each(|bad| batch.reject(&bad.record, bad.position.clone(), bad.reason.clone()));
     }
     Ok(batch)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::{ByteArray, ByteArrayType, DataType, Decimal, Int96};
+use parquet::data_type::{AsBytes, ByteArray, ByteArrayType, DataType, Decimal, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::RowGroupReader;
 use parquet::record::Field;
@@ -12,14 +12,15 @@ use parquet::record::reader::TreeBuilder;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 use squall::{Str, Timestamp, Value};
 use squall_types::MAX_DEPTH;
+use squall_types::vector::{DIGITS_LIMIT, Data, MAX_SCALE, Vector};
 
-use super::column::Column;
 use super::dictionary::{self, Dictionary};
+use super::nulls::with_nulls;
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Returns the values of the next rows, up to the given number.
-pub(super) type Values = Box<dyn FnMut(usize) -> Result<Column>>;
+pub(super) type Values = Box<dyn FnMut(usize) -> Result<Vector>>;
 
 /// Opens the top-level column with this index, or the member inside it to which `keys` lead.
 pub(super) fn open(group: &dyn RowGroupReader, index: usize, keys: &[String]) -> Result<Values> {
@@ -52,39 +53,67 @@ pub(super) fn is_local_time(column: &Type) -> bool {
 
 /// Chooses the conversion once for the column. The common types bypass the library's much slower [`Field`].
 fn flat(group: &dyn RowGroupReader, leaf: usize) -> Result<Values> {
-    use ConvertedType::{ENUM, INT_64, JSON, NONE, TIMESTAMP_MICROS, TIMESTAMP_MILLIS, UTF8};
+    use ConvertedType::{
+        DATE, DECIMAL, ENUM, INT_8, INT_16, INT_32, INT_64, JSON, NONE, TIMESTAMP_MICROS, TIMESTAMP_MILLIS, UTF8,
+    };
+
     let column = group.metadata().schema_descr().column(leaf);
-    let (converted, is_plain) = (column.converted_type(), column.logical_type_ref().is_none());
-    Ok(match group.get_column_reader(leaf)? {
-        ColumnReader::BoolColumnReader(reader) => read(reader, each(Value::Bool)),
-        ColumnReader::Int32ColumnReader(reader) => {
-            read(reader, each(move |number| value(&Field::convert_int32(&column, number), column.self_type())))
+    let converted = column.converted_type();
+    let is_int = matches!(converted, INT_8 | INT_16 | INT_32 | INT_64)
+        || (converted == NONE && column.logical_type_ref().is_none());
+    let scale = u8::try_from(column.type_scale()).ok().filter(|scale| converted == DECIMAL && *scale <= MAX_SCALE);
+    let widen = |numbers: Vec<i32>| Vec::from_iter(numbers.into_iter().map(i64::from));
+
+    Ok(match (group.get_column_reader(leaf)?, scale) {
+        (ColumnReader::BoolColumnReader(reader), _) => read(reader, |truths| Ok(Vector::new(Data::Bools(truths)))),
+        (ColumnReader::Int32ColumnReader(reader), Some(scale)) => {
+            read(reader, move |it| Ok(decimals(widen(it), scale)))
         }
-        ColumnReader::Int64ColumnReader(reader) => match converted {
-            INT_64 => read(reader, |numbers| Ok(Column::Ints(numbers))),
-            NONE if is_plain => read(reader, |numbers| Ok(Column::Ints(numbers))),
+        (ColumnReader::Int32ColumnReader(reader), None) => match converted {
+            _ if is_int => read(reader, move |numbers| Ok(Vector::new(Data::Ints(widen(numbers))))),
+            DATE => read(reader, move |days| Ok(timestamps(widen(days), MICROS_PER_DAY))),
+            _ => read(reader, each(move |number| value(&Field::convert_int32(&column, number), column.self_type()))),
+        },
+        (ColumnReader::Int64ColumnReader(reader), Some(scale)) => {
+            read(reader, move |digits| Ok(decimals(digits, scale)))
+        }
+        (ColumnReader::Int64ColumnReader(reader), None) => match converted {
+            _ if is_int => read(reader, |numbers| Ok(Vector::new(Data::Ints(numbers)))),
             TIMESTAMP_MILLIS => read(reader, |millis| Ok(timestamps(millis, 1_000))),
             TIMESTAMP_MICROS => read(reader, |micros| Ok(timestamps(micros, 1))),
+            NONE => read(reader, each(move |number| int64(number, column.self_type()))),
             _ => read(reader, each(move |number| value(&Field::convert_int64(&column, number), column.self_type()))),
         },
-        ColumnReader::Int96ColumnReader(reader) => read(reader, each(|time: Int96| timestamp(time.to_micros(), 1))),
-        ColumnReader::FloatColumnReader(reader) => read(reader, each(|number: f32| Value::Float(number.into()))),
-        ColumnReader::DoubleColumnReader(reader) => read(reader, |numbers| Ok(Column::Floats(numbers))),
-        ColumnReader::ByteArrayColumnReader(reader) if matches!(converted, UTF8 | ENUM | JSON) => {
+        (ColumnReader::Int96ColumnReader(reader), _) => {
+            read(reader, each(|time: Int96| timestamp(time.to_micros(), 1)))
+        }
+        (ColumnReader::FloatColumnReader(reader), _) => read(reader, each(|number: f32| Value::Float(number.into()))),
+        (ColumnReader::DoubleColumnReader(reader), _) => read(reader, |numbers| Ok(Vector::new(Data::Floats(numbers)))),
+        (ColumnReader::ByteArrayColumnReader(reader), _) if matches!(converted, UTF8 | ENUM | JSON) => {
             read_text(reader, dictionary::open(group, leaf)?)
         }
-        ColumnReader::ByteArrayColumnReader(reader) => read(reader, move |arrays| byte_arrays(&column, arrays)),
-        ColumnReader::FixedLenByteArrayColumnReader(reader) => read(reader, move |arrays| byte_arrays(&column, arrays)),
+        (ColumnReader::ByteArrayColumnReader(reader), _) => read(reader, move |it| byte_arrays(&column, scale, it)),
+        (ColumnReader::FixedLenByteArrayColumnReader(reader), _) => {
+            read(reader, move |it| byte_arrays(&column, scale, it))
+        }
     })
 }
 
-fn each<T>(convert: impl Fn(T) -> Value) -> impl Fn(Vec<T>) -> Result<Column> {
-    move |present| Ok(Column::Values(present.into_iter().map(&convert).collect()))
+fn each<T>(convert: impl Fn(T) -> Value) -> impl Fn(Vec<T>) -> Result<Vector> {
+    move |present| Ok(present.into_iter().map(&convert).collect())
+}
+
+/// Returns decimals with these digits. If one is too long for a column of numbers, all become text.
+fn decimals(digits: Vec<i64>, scale: u8) -> Vector {
+    if digits.iter().all(|digits| digits.unsigned_abs() < DIGITS_LIMIT.unsigned_abs()) {
+        return Vector::new(Data::Decimals { digits, scale });
+    }
+    digits.into_iter().map(|digits| Value::from(decimal_text(digits.into(), scale))).collect()
 }
 
 fn read<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
-    convert: impl Fn(Vec<T::T>) -> Result<Column> + 'static,
+    convert: impl Fn(Vec<T::T>) -> Result<Vector> + 'static,
 ) -> Values {
     Box::new(move |count| read_batch(&mut reader, count, &convert))
 }
@@ -93,30 +122,36 @@ fn read<T: DataType>(
 fn read_batch<T: DataType>(
     reader: &mut ColumnReaderImpl<T>,
     count: usize,
-    convert: impl FnOnce(Vec<T::T>) -> Result<Column>,
-) -> Result<Column> {
+    convert: impl FnOnce(Vec<T::T>) -> Result<Vector>,
+) -> Result<Vector> {
     let (mut levels, mut present) = (Vec::with_capacity(count), Vec::with_capacity(count));
     let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
     let present = convert(present)?;
-    Ok(if present.len() == rows { present } else { present.with_nulls(&levels) })
+    Ok(if present.rows() == rows { present } else { with_nulls(&present, &levels) })
 }
 
 /// Reads text through its dictionary for as long as the pages use it, and then continues with `reader`.
 fn read_text(mut reader: ColumnReaderImpl<ByteArrayType>, dictionary: Option<Dictionary>) -> Values {
-    let mut dictionary = dictionary.map(|it| (it.entries.iter().map(text).collect::<Arc<[Value]>>(), it.indexes));
+    let mut dictionary = dictionary.map(|it| {
+        let entries: Arc<[Value]> = it.entries.iter().map(text).chain([Value::Null]).collect();
+        (entries, it.indexes)
+    });
     let mut rows_read = 0;
     Box::new(move |count| {
         if let Some((entries, indexes)) = &mut dictionary {
             let entries = entries.clone();
-            let column = read_batch(indexes, count, |indexes| Ok(Column::Dictionary { entries, indexes }))?;
-            if column.len() == count {
+            let column = read_batch(indexes, count, |indexes| {
+                let indexes = indexes.into_iter().map(i32::cast_unsigned).collect();
+                Ok(Vector::new(Data::Dictionary { entries, indexes }))
+            })?;
+            if column.rows() == count {
                 rows_read += count;
                 return Ok(column);
             }
             dictionary = None;
             reader.skip_records(rows_read)?;
         }
-        read_batch(&mut reader, count, |arrays| Ok(Column::Values(arrays.iter().map(text).collect())))
+        read_batch(&mut reader, count, |arrays| Ok(Vector::new(Data::Values(arrays.iter().map(text).collect()))))
     })
 }
 
@@ -130,7 +165,7 @@ fn nested(group: &dyn RowGroupReader, root: TypePtr, keys: Vec<String>) -> Resul
         let inner = |whole: Value| {
             keys.iter().try_fold(&whole, |it, key| it.as_map()?.get(key.as_str())).cloned().unwrap_or_default()
         };
-        rows.by_ref().take(count).map(|row| row.map(first).map(inner)).collect::<Result<_>>().map(Column::Values)
+        rows.by_ref().take(count).map(|row| row.map(first).map(inner)).collect()
     }))
 }
 
@@ -138,10 +173,9 @@ fn timestamp(count: i64, micros_per_unit: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(count.saturating_mul(micros_per_unit)))
 }
 
-fn timestamps(counts: Vec<i64>, micros_per_unit: i64) -> Column {
-    Column::Timestamps(
-        counts.into_iter().map(|it| Timestamp::from_micros(it.saturating_mul(micros_per_unit))).collect(),
-    )
+fn timestamps(counts: Vec<i64>, micros_per_unit: i64) -> Vector {
+    let times = counts.into_iter().map(|count| Timestamp::from_micros(count.saturating_mul(micros_per_unit)));
+    Vector::new(Data::Timestamps(times.collect()))
 }
 
 /// Converts an `INT64` that the library has left as a number. It does not know nanoseconds.
@@ -189,12 +223,23 @@ fn member(kind: &Type, index: usize, count: usize) -> &Type {
 /// Invalid text stays as bytes, so that only its row is rejected.
 fn text(array: &ByteArray) -> Value {
     let data = array.data();
-    str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
+    str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::packed(text)))
 }
 
-fn byte_arrays(column: &ColumnDescPtr, arrays: Vec<impl Into<ByteArray>>) -> Result<Column> {
+/// `scale` is set if the column holds decimals.
+fn byte_arrays(
+    column: &ColumnDescPtr,
+    scale: Option<u8>,
+    arrays: Vec<impl Into<ByteArray> + AsBytes>,
+) -> Result<Vector> {
+    if let Some(scale) = scale
+        && let Some(digits) = arrays.iter().map(|array| i64::try_from(unscaled(array.as_bytes())?).ok()).collect()
+    {
+        return Ok(decimals(digits, scale));
+    }
+
     let fields = arrays.into_iter().map(|array| Field::convert_byte_array(column, array.into()));
-    fields.map(|field| Ok(value(&field?, column.self_type()))).collect::<Result<_>>().map(Column::Values)
+    fields.map(|field| Ok(value(&field?, column.self_type()))).collect()
 }
 
 /// Converts a value of the library. Numbers that fit neither an int nor a float become text, so that no digit is lost.
@@ -241,11 +286,19 @@ fn value(field: &Field, kind: &Type) -> Value {
 
 /// Formats a decimal of up to 128 bits.
 fn decimal(number: &Decimal) -> Option<String> {
-    let data = Some(number.data()).filter(|data| data.len() <= 16)?;
-    let sign = if data.first()? & 0x80 == 0 { 0 } else { -1 };
-    let unscaled = data.iter().fold(sign, |sum: i128, byte| (sum << 8) | i128::from(*byte));
-    let scale = usize::from(u8::try_from(number.scale()).ok()?);
+    Some(decimal_text(unscaled(number.data())?, u8::try_from(number.scale()).ok()?))
+}
+
+/// Reads a big-endian two's complement of up to 128 bits.
+#[inline]
+fn unscaled(data: &[u8]) -> Option<i128> {
+    let sign = if data.first().filter(|_| data.len() <= 16)? & 0x80 == 0 { 0 } else { -1 };
+    Some(data.iter().fold(sign, |sum: i128, byte| (sum << 8) | i128::from(*byte)))
+}
+
+fn decimal_text(unscaled: i128, scale: u8) -> String {
+    let scale = usize::from(scale);
     let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
-    Some(format!("{}{whole}{}{fraction}", if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" }))
+    format!("{}{whole}{}{fraction}", if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" })
 }

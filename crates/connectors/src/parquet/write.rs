@@ -322,7 +322,7 @@ mod tests {
 
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
-    use squall::{RecordBatch, Timestamp};
+    use squall::Timestamp;
     use squall_formats::{DecodeOptions, Decoder, FieldType, Fields, Format, Pushdown};
 
     use super::super::ParquetReader;
@@ -346,13 +346,14 @@ mod tests {
 
     fn read(content: &[u8], from: u64) -> Result<Vec<Vec<Value>>, String> {
         let mut decoder = Decoder::typed(&DecodeOptions::new(Format::Parquet, fields()), &Pushdown::default()).unwrap();
-        let (mut file, mut batch) = (tempfile::tempfile().unwrap(), RecordBatch::new(TYPES.len()));
+        let mut file = tempfile::tempfile().unwrap();
         file.write_all(content).unwrap();
         let mut reader = ParquetReader::new(file, "file", &decoder, from)?;
+        let mut rows = Vec::new();
         while let Some(columns) = reader.next()? {
-            columns.decode(&mut decoder, &mut batch);
+            rows.extend(columns.decode(&mut decoder).rows().map(<[Value]>::to_vec));
         }
-        Ok(batch.rows().map(<[Value]>::to_vec).collect())
+        Ok(rows)
     }
 
     fn row() -> impl Strategy<Value = Vec<Value>> {
@@ -405,11 +406,10 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&write(&[row(1, "a".into()), row(2, "b".into())])).unwrap();
         let filter: squall_formats::Filter = Arc::new(|row| row[1] == Value::Int(2));
-        let pushdown = Pushdown { used: Some([1].into()), filter: Some((vec![1], filter)), event_time: None };
+        let pushdown = Pushdown { used: Some([1].into()), filter: Some((vec![1], filter)), ..Pushdown::default() };
         let mut decoder = Decoder::typed(&DecodeOptions::new(Format::Parquet, fields()), &pushdown).unwrap();
-        let mut batch = RecordBatch::new(TYPES.len());
         let columns = ParquetReader::new(file, "file", &decoder, 0).unwrap().next().unwrap().unwrap();
-        columns.decode(&mut decoder, &mut batch);
+        let batch = columns.decode(&mut decoder);
         assert_eq!((batch.records(), batch.rows().flatten().cloned().collect()), (2, row(2, Value::Null)));
     }
 

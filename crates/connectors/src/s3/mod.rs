@@ -122,6 +122,10 @@ impl SourceConnector for S3SourceOptions {
         true
     }
 
+    fn precomputes(&self) -> bool {
+        true
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,

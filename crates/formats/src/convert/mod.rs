@@ -17,7 +17,7 @@ use self::number::Places;
 use crate::error::quote;
 use crate::{Size, TimeUnit};
 
-const MICROS_PER_DAY: i64 = 86_400_000_000;
+pub(crate) const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Parses a timestamp in any unambiguous form. A time without a zone is UTC.
 ///
@@ -108,13 +108,18 @@ impl Converter {
                         return Ok(Value::Timestamp(time));
                     }
                 }
+                DataType::Date if self.format.is_none() => {
+                    if let Some(day) = time::common_date(text) {
+                        return Ok(Value::Timestamp(day));
+                    }
+                }
                 _ => {}
             }
         }
         self.other_text(text)
     }
 
-    /// Writes a number in its most common form to `value`. Returns `false` for any other cell or JSON value.
+    /// Writes a number or a boolean in its most common form to `value`. Returns `false` for any other cell or JSON value.
     #[inline]
     pub fn common_cell(&self, cell: &str, value: &mut Value) -> bool {
         let written = match self.data_type {
@@ -126,7 +131,13 @@ impl Converter {
             DataType::Numeric if self.decimal != Some(',') => {
                 number::short_decimal(cell).map(|it| *value = Value::Float(it + 0.0))
             }
+            DataType::Decimal { precision, scale }
+                if self.decimal != Some(',') && number::fits(cell, precision, scale) =>
+            {
+                number::short_decimal(cell).map(|it| *value = Value::Float(it + 0.0))
+            }
             DataType::Int => cell.parse().ok().map(|it| *value = Value::Int(it)),
+            DataType::Bool => cell.parse().ok().map(|it| *value = Value::Bool(it)),
             _ => None,
         };
         written.is_some()

@@ -134,6 +134,15 @@ pub(crate) fn short_decimal(text: &str) -> Option<f64> {
     Some(sign * (digits as f64 / POWERS[decimals.unwrap_or(0)]))
 }
 
+/// Returns `true` if a number such as `-12.5` is written with no more digits than `decimal(precision, scale)` has.
+#[inline]
+pub(crate) fn fits(text: &str, precision: u8, scale: u8) -> bool {
+    let unsigned = text.as_bytes().strip_prefix(b"-").unwrap_or(text.as_bytes());
+    let whole = unsigned.iter().position(|byte| *byte == b'.').unwrap_or(unsigned.len());
+
+    whole <= precision.saturating_sub(scale).into() && unsigned.len() - whole <= usize::from(scale) + 1
+}
+
 fn not_a_number(text: &str) -> String {
     format!("{} is not a number; declare the field as text, or list the value in `null_values`", quote(text))
 }
@@ -192,6 +201,15 @@ mod tests {
             let parsed = |text: &str| text.parse().ok().map(f64::to_bits);
             prop_assert_eq!(super::short_decimal(&valid).map(f64::to_bits), parsed(&valid));
             prop_assert!(super::short_decimal(&any).is_none_or(|it| Some(it.to_bits()) == parsed(&any)));
+        }
+
+        #[test]
+        fn a_short_decimal_that_fits_equals_the_exact_one(text in "-?[0-9]{0,5}\\.?[0-9]{0,4}", scale in 0..4_u8) {
+            let data_type = squall::DataType::Decimal { precision: 5, scale };
+
+            if let Some(number) = super::short_decimal(&text).filter(|_| super::fits(&text, 5, scale)) {
+                prop_assert_eq!(super::exact(&text, None, data_type, super::Places::Exact), Ok(number.into()));
+            }
         }
     }
 }

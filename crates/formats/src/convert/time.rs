@@ -124,7 +124,12 @@ fn rfc2822(text: &str) -> Option<Timestamp> {
 /// Parses the most common form, `2026-01-31T12:00:00.123Z`, in which the fraction and the `Z` are optional.
 #[inline]
 pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
-    let (head, mut rest) = text.as_bytes().split_first_chunk::<19>()?;
+    common_bytes(text.as_bytes(), zone)
+}
+
+#[inline]
+fn common_bytes(text: &[u8], zone: Option<&TimeZone>) -> Option<Timestamp> {
+    let (head, mut rest) = text.split_first_chunk::<19>()?;
     if [head[4], head[7], head[13], head[16]] != *b"--::" || !matches!(head[10], b'T' | b' ') {
         return None;
     }
@@ -155,6 +160,14 @@ pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
     let midnight = date.duration_since(Date::constant(1970, 1, 1)).as_secs();
     let seconds = midnight + i64::from(time.hour()) * 3_600 + i64::from(time.minute()) * 60 + i64::from(time.second());
     Some(Timestamp::from_micros(seconds * 1_000_000 + i64::from(nanos / 1_000)))
+}
+
+/// Parses the most common form of a date, `2026-01-31`.
+#[inline]
+pub(crate) fn common_date(text: &str) -> Option<Timestamp> {
+    let mut midnight = *b"0000-00-00T00:00:00";
+    *midnight.first_chunk_mut::<10>()? = *text.as_bytes().as_array()?;
+    common_bytes(&midnight, None)
 }
 
 /// The minute of a recent time, as text and in microseconds. The times of consecutive records usually share it.

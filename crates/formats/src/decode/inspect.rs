@@ -46,7 +46,7 @@ impl Usual {
             Self::Epoch(digits) => {
                 bytes.len() == digits && matches!(bytes[0], b'1'..=b'3') && bytes.iter().all(u8::is_ascii_digit)
             }
-            Self::Date => bytes.len() == 10 && bytes[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok(),
+            Self::Date => time::common_date(text).is_some(),
             Self::Timestamp => time::common(text, None).is_some(),
         }
     }

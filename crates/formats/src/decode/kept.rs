@@ -21,7 +21,7 @@ impl Decoder {
         let Content::Undecoded(record) = &entry.content else {
             return Err("it is not a record of a source".to_owned());
         };
-        let extras = extras(record, fields.get(self.width()..).unwrap_or_default())?;
+        let extras = extras(record, fields.get(self.width() - self.plan.precomputed_width()..).unwrap_or_default())?;
         let mut batch = RecordBatch::new(fields.len());
 
         match &record.origin {
@@ -40,7 +40,8 @@ impl Decoder {
         }
 
         // A record that is rejected again must stay complete.
-        batch.set_rejected_origin(record.origin.clone(), &extras);
+        let data = extras.len().saturating_sub(self.plan.precomputed_width());
+        batch.set_rejected_origin(record.origin.clone(), &extras[..data]);
         if let Some(key) = &record.key {
             batch.set_rejected_key(key);
         }

@@ -3,6 +3,7 @@
 //! A record is decoded in two steps. The first locates the declared fields without allocating. The second converts
 //! the fields that the filter needs, runs the filter, and converts the other used fields only if the record passes.
 
+mod batches;
 mod changes;
 pub(crate) mod coverage;
 pub(crate) mod csv;
@@ -15,11 +16,12 @@ mod kept;
 pub(crate) mod local_time;
 mod pattern;
 pub(crate) mod plan;
-mod precomputing;
+
 mod prepare;
 mod presence;
 pub(crate) mod shape;
 mod typed;
+mod typed_block;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -27,17 +29,19 @@ use std::sync::Arc;
 use std::{fmt, mem};
 
 use squall::{RecordBatch, Timestamp, Value};
-use squall_component::source::Precompute;
+use squall_component::source::{Precompute, precomputed_fields};
 use squall_types::rejected::{CsvHeader, FileOrigin, Origin};
 use squall_types::{Message, strip_bom};
 
+pub use self::batches::BatchBuilder;
 use self::coverage::Tally;
 use self::csv::Header;
 use self::direct::Direct;
 use self::inspect::Unusual;
 use self::local_time::{Order, Recent, TAIL};
 use self::plan::Plan;
-use self::precomputing::Precomputing;
+pub use self::typed_block::typed_value;
+
 use self::shape::Shape;
 use crate::convert::Converter;
 use crate::dialect::{Dialect, Splitter};
@@ -60,6 +64,17 @@ pub struct Pushdown {
     pub filter: Option<(Vec<usize>, Filter)>,
     /// The event time column. It is also decoded for dropped rows, because they advance the watermark.
     pub event_time: Option<usize>,
+    /// The columns whose invalid values reject a record, even if they are not used or the filter drops it.
+    pub checked: BTreeSet<usize>,
+    /// The work of the only reader, which runs on each [batch](Decoder::batch). It adds fields to the rows.
+    pub precompute: Option<Arc<dyn Precompute>>,
+}
+
+impl Pushdown {
+    /// Returns the names of the fields that follow all others.
+    pub fn precomputed_fields(&self) -> Vec<String> {
+        self.precompute.as_deref().map_or_default(precomputed_fields)
+    }
 }
 
 impl fmt::Debug for Pushdown {
@@ -68,6 +83,8 @@ impl fmt::Debug for Pushdown {
             .field("used", &self.used)
             .field("filter", &self.filter.as_ref().map(|(columns, _)| columns))
             .field("event_time", &self.event_time)
+            .field("checked", &self.checked)
+            .field("precompute", &self.precompute)
             .finish()
     }
 }
@@ -80,11 +97,6 @@ pub trait Output {
     #[inline]
     fn take_row(&mut self, values: &mut [Value]) {
         self.row(values.iter_mut().map(mem::take));
-    }
-    /// Runs the [pushdown's](Pushdown::filter) filter on a row, of which only the filter's columns are decoded yet.
-    #[inline]
-    fn passes(&mut self, filter: &Filter, row: &[Value]) -> bool {
-        filter(row)
     }
     /// Receives the event time of a record that the filter dropped.
     fn skipped(&mut self, time: Option<Timestamp>);
@@ -160,7 +172,6 @@ pub struct Decoder {
     tally: Tally,
     order: Order,
     unusual: Unusual,
-    precompute: Option<Arc<dyn Precompute>>,
 }
 
 /// Sources decode each batch of messages with its own clone, so this reports a field as soon as it disappears.
@@ -183,9 +194,7 @@ impl Output for Discard {
 
 impl Clone for Decoder {
     fn clone(&self) -> Self {
-        let mut clone = Self::with_plan(self.plan.clone());
-        clone.precompute.clone_from(&self.precompute);
-        clone
+        Self::with_plan(self.plan.clone())
     }
 }
 
@@ -245,20 +254,12 @@ impl Decoder {
             tally: Tally::default(),
             order: Order::default(),
             unusual: Unusual::default(),
-            precompute: None,
         }
-    }
-
-    /// Makes [`chunk`](Self::chunk) append the results of `work` to each row, and run its filter in place of the
-    /// pushdown's. That filter may read only the columns of the pushdown's.
-    pub fn set_precompute(&mut self, work: Arc<dyn Precompute>) {
-        self.precompute = Some(work);
     }
 
     /// Returns the number of values in a row: the declared fields, and then the change or any precomputed values.
     pub fn width(&self) -> usize {
-        let precomputed = self.precompute.as_ref().map_or(0, |work| 1 + work.values());
-        self.plan.names.len() + usize::from(self.plan.key.is_some()) + precomputed
+        self.plan.names.len() + usize::from(self.plan.key.is_some()) + self.plan.precomputed_width()
     }
 
     /// Estimates the memory that the `json` fields of a record take once it is decoded, beyond the record's own size.
@@ -387,10 +388,7 @@ impl Decoder {
         // One pass over the chunk is much faster than one for each record.
         let text = if self.plan.format == Format::Bytes { None } else { simdutf8::basic::from_utf8(chunk.data()).ok() };
         self.order.recent = chunk.recent.as_deref().copied();
-        match self.precompute.clone() {
-            Some(work) => self.records(chunk, 0..chunk.records(), text, &mut Precomputing::new(&*work, out)),
-            None => self.records(chunk, 0..chunk.records(), text, out),
-        }
+        self.records(chunk, 0..chunk.records(), text, out);
         if let Some((coverage, number)) = &chunk.coverage {
             coverage.add(*number, mem::take(&mut self.tally), &self.plan.presence);
         }
@@ -654,7 +652,7 @@ fn fill(
 /// Runs the filter, and tells `out` if it drops the row.
 #[inline]
 fn passes(plan: &Plan, row: &[Value], out: &mut impl Output) -> bool {
-    let passes = plan.filter.as_ref().is_none_or(|filter| out.passes(filter, row));
+    let passes = plan.filter.as_ref().is_none_or(|filter| filter(row));
     if !passes {
         out.skipped(plan.event_time.and_then(|column| row.get(column)?.as_timestamp()));
     }

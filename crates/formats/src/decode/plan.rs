@@ -1,8 +1,11 @@
 //! Validates decoding options and compiles them into the plan that decoders share.
 
+use std::sync::Arc;
+
 use encoding_rs::Encoding;
 use jiff::tz::TimeZone;
 use squall::DataType;
+use squall_component::source::Precompute;
 use squall_types::{MAX_JSON_MEMORY, json_memory};
 
 use super::coverage::Coverage;
@@ -80,8 +83,43 @@ pub(crate) struct Plan {
     /// The text fields that may not be converted. Their JSON type is checked anyway, because that is cheap.
     pub(super) skipped_text: Vec<usize>,
     pub(super) filter: Option<Filter>,
+    /// The columns that the filter reads, and the event time.
+    pub(super) tested: Vec<usize>,
+    /// The fields that are converted only to find invalid values.
+    pub(super) only_checked: Vec<usize>,
+    pub(super) precompute: Option<Arc<dyn Precompute>>,
     pub(super) event_time: Option<usize>,
     pub(super) inspection: Option<Inspection>,
+}
+
+/// Decides which fields are converted, and when.
+struct Usage<'a> {
+    pushdown: &'a Pushdown,
+    tested: Vec<usize>,
+    required: Vec<usize>,
+}
+
+impl<'a> Usage<'a> {
+    fn new(pushdown: &'a Pushdown, converters: &[Converter]) -> Self {
+        let filtered = pushdown.filter.iter().flat_map(|(columns, _)| columns).copied();
+        let required = (0..converters.len()).filter(|field| converters[*field].required).collect();
+        Self { pushdown, tested: filtered.chain(pushdown.event_time).collect(), required }
+    }
+
+    fn is_read(&self, field: usize) -> bool {
+        self.tested.contains(&field)
+            || self.required.contains(&field)
+            || self.pushdown.used.as_ref().is_none_or(|used| used.contains(&field))
+    }
+
+    fn is_converted(&self, field: usize) -> bool {
+        self.is_read(field) || self.pushdown.checked.contains(&field)
+    }
+
+    /// Returns `true` if the field is converted even if the filter drops its record.
+    fn is_early(&self, field: usize) -> bool {
+        self.tested.contains(&field) || (self.pushdown.filter.is_some() && self.pushdown.checked.contains(&field))
+    }
 }
 
 impl Plan {
@@ -107,22 +145,16 @@ impl Plan {
         let split_paths: Vec<_> = fields.iter().map(split_paths).collect();
         let (tree, slots, slot_count) = paths_tree(&fields, &split_paths);
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
-        let is_tested = |field: &usize| {
-            pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
-        };
         let converters: Vec<Converter> =
             fields.iter().map(|(_, field)| converter(field, options, zone.as_ref(), pattern.as_ref())).collect();
-        let is_used = |field: &usize| {
-            is_tested(field)
-                || converters[*field].required
-                || pushdown.used.as_ref().is_none_or(|it| it.contains(field))
-        };
+        let usage = Usage::new(pushdown, &converters);
+        let is_used = |field: &usize| usage.is_converted(*field);
         let used_of = |data_type| Vec::from_iter(of_type(&converters, data_type).filter(is_used));
         let local_times =
             zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
         // The times of rows that the filter drops are part of the input's order too.
         let is_early =
-            |field: &usize| is_tested(field) || local_times.as_ref().is_some_and(|it| it.fields.contains(field));
+            |field: &usize| usage.is_early(*field) || local_times.as_ref().is_some_and(|it| it.fields.contains(field));
         let may_be_skipped = |field: &usize| !is_early(field) && (pushdown.filter.is_some() || !is_used(field));
         let skipped_text = of_type(&converters, DataType::Text).filter(may_be_skipped).collect();
         let (folders, in_records) = by_origin(&fields, is_used);
@@ -167,6 +199,9 @@ impl Plan {
             late,
             folders,
             filter: pushdown.filter.as_ref().map(|(_, filter)| filter.clone()),
+            only_checked: pushdown.checked.iter().copied().filter(|field| !usage.is_read(*field)).collect(),
+            tested: usage.tested,
+            precompute: pushdown.precompute.clone(),
             event_time: pushdown.event_time,
             inspection: None,
         })
@@ -178,6 +213,11 @@ impl Plan {
             inspection.locate(paths, depth, &mut self.tree, &mut self.slot_count);
         }
         self.inspection = Some(inspection);
+    }
+
+    /// Returns the number of fields in which rows carry the results of their reader's work.
+    pub fn precomputed_width(&self) -> usize {
+        self.precompute.as_ref().map_or(0, |work| 1 + work.values())
     }
 
     /// Estimates the memory that the lists and maps of a record take once it is decoded.

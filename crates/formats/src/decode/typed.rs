@@ -5,9 +5,7 @@ use squall_types::Message;
 
 use super::csv::Header;
 use super::direct::set;
-use super::{
-    Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit, emit_in_place, field_error, names_in, passes,
-};
+use super::{Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit, emit_in_place, field_error, names_in};
 use crate::convert::{Converter, time};
 use crate::schema::{Payload, Selection, Tree};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
@@ -57,6 +55,16 @@ impl Decoder {
         Ok(columns)
     }
 
+    /// Returns `true` if a column of this type need not be read for a field, because it is unused and cannot be invalid.
+    pub fn skips_column(&self, field: usize, column_type: DataType) -> bool {
+        self.plan.only_checked.contains(&field) && self.plan.converters[field].data_type == column_type
+    }
+
+    /// Returns `true` if the times of a field that have no zone are not in UTC.
+    pub fn has_timezone(&self, field: usize) -> bool {
+        self.plan.converters[field].zone.is_some()
+    }
+
     /// Returns the instant at which the clocks of `timezone` showed `local`, a time without a zone that was read as UTC.
     pub fn in_timezone(&self, field: usize, local: Timestamp) -> Timestamp {
         let Some(zone) = &self.plan.converters[field].zone else { return local };
@@ -70,24 +78,11 @@ impl Decoder {
         position: impl Fn() -> String,
         out: &mut impl Output,
     ) {
-        self.typed_row_within(usize::MAX, value, position, out);
-    }
-
-    /// Like [`typed_row`](Self::typed_row), for a row whose values are known to have at most `max_bytes` of payload.
-    #[doc(hidden)]
-    #[inline]
-    pub fn typed_row_within<'a>(
-        &mut self,
-        max_bytes: usize,
-        value: impl Fn(usize) -> &'a Value,
-        position: impl Fn() -> String,
-        out: &mut impl Output,
-    ) {
         let plan = &*self.plan;
         plan.folders.iter().for_each(|(field, _)| self.row[*field] = value(*field).clone());
 
         let size = || (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum::<usize>();
-        let is_too_large = max_bytes > plan.max_record_size && size() > plan.max_record_size;
+        let is_too_large = size() > plan.max_record_size;
         let result = if is_too_large {
             let limit = crate::Size(plan.max_record_size as u64);
             Err(Message::public(format!("the record is larger than {limit}; raise `max_record_size`")))
@@ -111,24 +106,6 @@ impl Decoder {
             } else {
                 out.rejected(&record, position(), reason);
             }
-        }
-    }
-
-    /// Returns a test that accepts only values which [`typed_row`](Self::typed_row) would pass on unchanged as `field`.
-    /// `max_bytes` bounds the payload of their rows. For numbers and times, the result depends only on the type.
-    #[doc(hidden)]
-    pub fn needs_no_conversion(&self, field: usize, max_bytes: usize) -> impl Fn(&Value) -> bool {
-        let (plan, converter) = (&self.plan, &self.plan.converters[field]);
-        let is_plain = max_bytes <= plan.max_record_size && plan.local_times.is_none();
-        move |value| is_plain && if value.is_null() { !converter.required } else { has_type(value, converter) }
-    }
-
-    /// Filters a row whose values all [need no conversion](Self::needs_no_conversion), and moves them to `out`.
-    #[doc(hidden)]
-    #[inline]
-    pub fn converted_row(&self, row: &mut [Value], out: &mut impl Output) {
-        if passes(&self.plan, row, out) {
-            out.row(row.iter_mut().map(std::mem::take));
         }
     }
 
@@ -185,7 +162,7 @@ fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Converted {
 
 /// Returns `true` if a value is null or already has the field's type.
 #[inline]
-fn has_type(value: &Value, converter: &Converter) -> bool {
+pub(super) fn has_type(value: &Value, converter: &Converter) -> bool {
     match (value, converter.data_type) {
         (Value::Null, _)
         | (Value::Bool(_), DataType::Bool | DataType::Json)
@@ -200,7 +177,7 @@ fn has_type(value: &Value, converter: &Converter) -> bool {
 
 /// Keeps a value that has the field's type, and converts any other as if it had been read from CSV or JSON.
 #[inline]
-fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
+pub(super) fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
     match (value, converter.data_type) {
         _ if has_type(value, converter) => Ok(value.clone()),
         (Value::Str(text), DataType::Bytes) => Ok(Value::Bytes(text.as_bytes().into())),

@@ -184,6 +184,7 @@ fn pushdown_converts_only_what_is_needed() {
         used: Some([1].into()),
         filter: Some((vec![0, 4], Arc::new(|row| row[0] == row[4]))),
         event_time: Some(3),
+        ..Pushdown::default()
     };
     let mut decoder = Decoder::new(&options(json!({ "fields": fields })), &pushdown).unwrap();
     let mut calls = Calls::default();

@@ -4,9 +4,12 @@
 //! own flat vector and its own loop, so a new group needs no allocation and a row touches few cache lines.
 
 use squall::{Collector, StreamHandle, Value};
-use squall_sql::physical::{Accumulator, Aggregate, Aggregation, Item};
+use squall_sql::physical::{Aggregate, Aggregation, Item};
+use squall_types::vector::{Block, Vector};
 
 use super::distinct::DistinctValues;
+use super::partial_state::State;
+use crate::changes::Pace;
 use crate::combine::MAX_GROUPS;
 use crate::keys::Keys;
 use crate::transform::Row;
@@ -14,78 +17,47 @@ use crate::values::Values;
 
 /// The groups may take about this much memory. That bounds the pause at a barrier.
 const MAX_BYTES: usize = 12 << 20;
+/// The memory of the groups of a run without checkpoints, whose results wait for the end of its input.
+const MAX_FINAL_BYTES: usize = 48 << 20;
 /// Each emitted group has a fixed cost. Beyond this many distinct values for each, that cost no longer matters, and a larger
 /// set would only miss the CPU's cache.
 const VALUES_PER_GROUP: usize = 20;
 const MIN_VALUES: usize = 16_384;
-/// Smaller terms cannot add up to the size from which an exact sum scales them.
-const MAX_TERM: f64 = 1e200;
 
-/// The state of one aggregate for the rows of one key.
-enum State {
-    Plain(Accumulator),
-    /// The exact sum of `count` floats is that of `high`, `low` and `rest`.
-    Floats {
-        count: i64,
-        high: f64,
-        low: f64,
-        rest: Vec<f64>,
-    },
+/// The states of one call, for the rows of a block.
+struct Strided<'a> {
+    states: &'a mut [State],
+    /// The distance between the states of two groups.
+    stride: usize,
+    /// The group of each row.
+    groups: &'a [u32],
 }
 
-/// Returns the rounded sum of two floats, and its rounding error.
-#[inline]
-fn two_sum(a: f64, b: f64) -> (f64, f64) {
-    let sum = a + b;
-    let share = sum - a;
-    (sum, (a - (sum - share)) + (b - share))
-}
+impl Strided<'_> {
+    /// Adds each row's argument. Returns an upper bound on the memory that this retains.
+    fn add(self, aggregate: &Aggregate, arguments: &Vector) -> usize {
+        let Self { states, stride, groups } = self;
+        let mut bytes = 0;
 
-impl State {
-    fn new(aggregate: &Aggregate) -> Self {
-        if aggregate.sums_floats() {
-            Self::Floats { count: 0, high: 0.0, low: 0.0, rest: Vec::new() }
-        } else {
-            Self::Plain(aggregate.start())
-        }
-    }
-
-    /// Adds an argument. Returns an upper bound on the memory that this retains.
-    #[inline(always)]
-    fn add(&mut self, argument: &Value) -> usize {
-        match self {
-            _ if argument.is_null() => 0,
-            Self::Plain(accumulator) => {
-                accumulator.update(argument);
-                accumulator.retained_bytes(argument)
-            }
-            Self::Floats { count, high, low, rest } => {
-                let Some(mut term) = argument.as_f64() else { return 0 };
-                *count += 1;
-                if term.abs() < MAX_TERM {
-                    (*high, term) = two_sum(*high, term);
-                    (*low, term) = two_sum(*low, term);
+        if aggregate.sums_decimals()
+            && let Some((digits, scale)) = arguments.decimals()
+        {
+            for (row, (group, digits)) in groups.iter().zip(digits.iter()).enumerate() {
+                if !arguments.mask().is_some_and(|nulls| nulls[row])
+                    && let State::Decimals(terms) = &mut states[*group as usize * stride]
+                    && !terms.add_digits(*digits, scale)
+                {
+                    bytes += terms.add(&arguments.get(row));
                 }
-                if term == 0.0 {
-                    return 0;
-                }
-                rest.push(term);
-                size_of::<Value>()
             }
+            return bytes;
         }
-    }
 
-    /// Returns the state's only value, or a list of its values. Those of a sum of floats are the count, followed by terms
-    /// that have the same sum.
-    fn into_value(self, buffer: &mut Vec<Value>) -> Value {
-        match self {
-            Self::Plain(accumulator) => accumulator.write(buffer),
-            Self::Floats { count, high, low, rest } => {
-                buffer.push(Value::Int(count));
-                buffer.extend([high, low].into_iter().chain(rest).map(Value::Float));
-            }
-        }
-        if buffer.len() == 1 { buffer.remove(0) } else { Value::List(buffer.drain(..).collect()) }
+        arguments.for_each(
+            #[inline(always)]
+            |row, argument| bytes += states[groups[row] as usize * stride].add(argument),
+        );
+        bytes
     }
 }
 
@@ -151,21 +123,26 @@ impl Combiner {
 
     /// Returns `true` if the groups must be emitted now.
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub fn is_full(&self, pace: Pace) -> bool {
+        let bytes = self.keys.bytes() + self.distinct.bytes() + self.bytes;
+        if pace == Pace::AtEnd {
+            return bytes >= MAX_FINAL_BYTES;
+        }
+
         self.groups() >= MAX_GROUPS
-            || self.keys.bytes() + self.distinct.bytes() + self.bytes >= MAX_BYTES
+            || bytes >= MAX_BYTES
             || self.distinct.len() >= MIN_VALUES.max(self.groups() * VALUES_PER_GROUP)
     }
 
     /// Adds a row. Returns `false`, and adds nothing, if the row cannot be combined.
     #[inline]
     pub fn add(&mut self, row: Row<'_>) -> bool {
-        let Some(values) = self.distinct.read(row) else { return false };
+        let Some(values) = self.distinct.read(|column| row.get(column)) else { return false };
 
         let known = self.keys.len();
         let group = self.keys.number(row.iter_from(0).take(self.key_width));
         if group == known {
-            self.add_group(row);
+            self.add_group(row.iter_from(self.key_width).take(self.calls).cloned());
         }
         self.rows += 1;
 
@@ -184,10 +161,46 @@ impl Combiner {
         true
     }
 
-    fn add_group(&mut self, row: Row<'_>) {
-        for argument in row.iter_from(self.key_width).take(self.calls) {
+    /// Adds the rows of a block. Returns `false`, and adds nothing, if they cannot be combined.
+    pub fn add_block(&mut self, block: &Block) -> bool {
+        if block.rows() == 0 || !self.distinct.accepts(block) {
+            return false;
+        }
+
+        let columns = block.columns();
+        let mut known = self.keys.len();
+        let groups = self.keys.numbers(&columns[..self.key_width]);
+        for (row, group) in groups.iter().enumerate() {
+            if *group as usize == known {
+                let arguments = &columns[self.key_width..][..self.calls];
+                self.add_group(arguments.iter().map(|values| values.get(row).into_owned()));
+                known += 1;
+            }
+        }
+        self.rows += block.rows();
+
+        let width = 1 + self.counted.len();
+        let counted = self.counted.iter().map(|column| columns[*column].nulls());
+        for (position, nulls) in [None].into_iter().chain(counted).enumerate() {
+            let counts = &mut self.counts[position..];
+            for (row, group) in groups.iter().enumerate() {
+                counts[*group as usize * width] += i64::from(!nulls.as_ref().is_some_and(|nulls| nulls[row]));
+            }
+        }
+
+        for (position, (column, aggregate)) in self.others.iter().enumerate() {
+            let states = Strided { states: &mut self.states[position..], stride: self.others.len(), groups: &groups };
+            self.bytes += states.add(aggregate, &columns[*column]);
+        }
+
+        self.distinct.add_block(&groups, block);
+        true
+    }
+
+    fn add_group(&mut self, arguments: impl Iterator<Item = Value>) {
+        for argument in arguments {
             self.bytes += size_of::<Value>() + argument.heap_bytes();
-            self.first_arguments.push(argument.clone());
+            self.first_arguments.push(argument);
         }
 
         self.counts.resize(self.counts.len() + 1 + self.counted.len(), 0);

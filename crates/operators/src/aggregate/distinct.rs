@@ -10,9 +10,9 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
 use squall::Value;
 use squall_sql::physical::Item;
+use squall_types::vector::Block;
 
 use crate::keys::Keys;
-use crate::transform::Row;
 
 /// A call has one bit of [`Entry::calls`].
 const MAX_FAMILY: usize = u16::BITS as usize;
@@ -28,14 +28,14 @@ struct Family {
 impl Family {
     /// Returns a row's value, and a bit for each call that counts it.
     #[inline]
-    fn read<'a>(&self, row: Row<'a>) -> (&'a Value, u16) {
+    fn read<'a>(&self, row: impl Fn(usize) -> &'a Value) -> (&'a Value, u16) {
         let mut calls = 0_u16;
         for (bit, column) in self.arguments.iter().enumerate() {
-            calls |= u16::from(!row.get(*column).is_null()) << bit;
+            calls |= u16::from(!row(*column).is_null()) << bit;
         }
 
         let first = self.arguments.get(calls.trailing_zeros() as usize);
-        (first.map_or(&Value::Null, |column| row.get(*column)), calls)
+        (first.map_or(&Value::Null, |column| row(*column)), calls)
     }
 }
 
@@ -107,10 +107,10 @@ impl DistinctValues {
 
     /// Returns the values of a row, or `None` if one is nested. In a list of values, that could be too deep to send.
     #[inline]
-    pub fn read<'a>(&self, row: Row<'a>) -> Option<Found<'a>> {
+    pub fn read<'a>(&self, row: impl Fn(usize) -> &'a Value) -> Option<Found<'a>> {
         let mut found = Found::new();
         for family in &self.families {
-            match family.read(row) {
+            match family.read(&row) {
                 (Value::List(_) | Value::Map(_), _) => return None,
                 value => found.push(value),
             }
@@ -127,20 +127,46 @@ impl DistinctValues {
         }
 
         for (&(value, calls), list) in found.iter().zip(first_list as u32..) {
-            let new = match value {
-                Value::Null => continue,
-                Value::Int(number) => Entry { number: *number, is_int: true, list, calls },
-                other => Entry { number: self.others.number(once(other)) as i64, is_int: false, list, calls },
-            };
+            self.insert(list, value, calls);
+        }
+    }
 
-            let hash = new.hash(&self.hasher);
-            let is_same = |old: &Entry| old.number == new.number && old.list == list && old.is_int == new.is_int;
-            if let Some(old) = self.entries.find_mut(hash, is_same) {
-                old.calls |= calls;
-            } else {
-                self.entries.insert_unique(hash, new, |entry| entry.hash(&self.hasher));
-                self.lengths[list as usize] += 1;
+    /// Returns `false` if [`read`](Self::read) would refuse a row of a block.
+    pub fn accepts(&self, block: &Block) -> bool {
+        let mut arguments = self.families.iter().flat_map(|family| &family.arguments);
+        arguments.all(|column| block.columns()[*column].all_untyped(|it| !matches!(it, Value::List(_) | Value::Map(_))))
+    }
+
+    /// Adds the values of each row of a block to its group.
+    pub fn add_block(&mut self, groups: &[u32], block: &Block) {
+        let families = self.families.len();
+        let lists = groups.iter().max().map_or(0, |last| (*last as usize + 1) * families);
+        self.lengths.resize(self.lengths.len().max(lists), 0);
+
+        for family in 0..families {
+            for (bit, column) in self.families[family].arguments.clone().into_iter().enumerate() {
+                block.columns()[column].for_each(|row, value| {
+                    self.insert(groups[row] * families as u32 + family as u32, value, 1 << bit);
+                });
             }
+        }
+    }
+
+    #[inline]
+    fn insert(&mut self, list: u32, value: &Value, calls: u16) {
+        let new = match value {
+            Value::Null => return,
+            Value::Int(number) => Entry { number: *number, is_int: true, list, calls },
+            other => Entry { number: self.others.number(once(other)) as i64, is_int: false, list, calls },
+        };
+
+        let hash = new.hash(&self.hasher);
+        let is_same = |old: &Entry| old.number == new.number && old.list == list && old.is_int == new.is_int;
+        if let Some(old) = self.entries.find_mut(hash, is_same) {
+            old.calls |= calls;
+        } else {
+            self.entries.insert_unique(hash, new, |entry| entry.hash(&self.hasher));
+            self.lengths[list as usize] += 1;
         }
     }
 

@@ -315,9 +315,9 @@ impl Group {
             }
 
             let is_combined = shape.is_combined(weight);
-            for (call, argument) in self.calls.iter_mut().zip(arguments) {
+            for ((call, argument), aggregate) in self.calls.iter_mut().zip(arguments).zip(&shape.aggregates) {
                 match call.stored {
-                    Stored::Nothing if is_combined => call.total.merge(argument)?,
+                    Stored::Nothing if is_combined => call.total.merge(aggregate, argument)?,
                     Stored::Nothing => call.total.add(argument, weight),
                     Stored::Distinct(_) | Stored::Removable { .. } => {}
                 }

@@ -13,6 +13,7 @@ mod group;
 mod inspect;
 mod pages;
 mod partial;
+mod partial_state;
 mod results;
 mod selector;
 

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use squall::{BoltContext, Collector, Declarer, Result, Timestamp, Tuple};
+use squall::{BoltContext, Collector, Declarer, Result, Timestamp, Tuple, Work};
 use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::Aggregation;
+use squall_types::vector::Block;
 use squall_types::{ComponentId, StreamId};
 
 use super::combiner::Combiner;
@@ -15,6 +16,7 @@ use crate::builtin::Builtin;
 use crate::changes::Pace;
 use crate::setup::Planned;
 use crate::transform::Transformer;
+use crate::values::Values;
 
 /// If a flush of at least this many rows does not halve their number, combining costs more than it saves.
 const MIN_SAMPLE: usize = 1_024;
@@ -26,6 +28,8 @@ pub(crate) struct Partial {
     pub aggregation: Aggregation,
     /// The component of the aggregate, if that emits upserts.
     pub upserts: Option<ComponentId>,
+    /// Whether the aggregate emits nothing before the end of the input.
+    pub is_final: bool,
 }
 
 /// Returns `true` if a component's default stream may have a reader, which then needs a result for each input row.
@@ -42,6 +46,8 @@ pub(crate) struct PartialBolt {
     pace: Pace,
     /// The number of further rows to pass on without combining them.
     bypass: usize,
+    /// The field in which a row can carry a block of [precomputed](crate::Precomputation) rows.
+    carrier: Option<usize>,
 }
 
 impl PartialBolt {
@@ -52,6 +58,19 @@ impl PartialBolt {
         }
 
         self.combiner.flush(out);
+    }
+
+    fn add_block(&mut self, block: &Block, out: &mut Collector<'_>) {
+        if self.bypass > 0 || !self.combiner.add_block(block) {
+            for row in 0..block.rows() {
+                out.emit(Values(block.columns().iter().map(|values| values.value(row))));
+            }
+        }
+
+        self.bypass = self.bypass.saturating_sub(block.rows());
+        if self.combiner.is_full(self.pace) {
+            self.emit_groups(out);
+        }
     }
 }
 
@@ -69,8 +88,13 @@ impl Builtin for PartialBolt {
         Ok(Self {
             transformer: Transformer::open(&spec.setup, context)?,
             combiner: Combiner::new(&spec.shape.aggregation, &spec.setup.node.transform.items),
-            pace: Pace::of(&spec.setup, context),
+            pace: if spec.shape.is_final && !context.has_checkpoints() {
+                Pace::AtEnd
+            } else {
+                Pace::of(&spec.setup, context)
+            },
             bypass: if needs_each_row { usize::MAX } else { 0 },
+            carrier: spec.setup.is_precomputed.then_some(spec.setup.node.transform.input.len()),
         })
     }
 
@@ -93,10 +117,31 @@ impl Builtin for PartialBolt {
             }
         }
 
-        if self.combiner.is_full() {
+        if self.combiner.is_full(self.pace) {
             self.emit_groups(out);
         }
         Ok(())
+    }
+
+    #[inline]
+    fn execute_rows(&mut self, rows: &mut Work<'_>) {
+        while let Some((tuple, out)) = rows.next_row() {
+            let Some(packed) = self.carrier.and_then(|field| tuple.values().get(field)).filter(|it| !it.is_null())
+            else {
+                let result = self.execute(&tuple, out);
+                rows.done(result);
+                continue;
+            };
+
+            match Block::unpack(packed) {
+                Some(block) => {
+                    self.add_block(&block, out);
+                    rows.count_carried(block.rows().saturating_sub(1));
+                    rows.done(Ok(()));
+                }
+                None => rows.done(Err("the columns that a row carries are malformed".into())),
+            }
+        }
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {

@@ -41,6 +41,7 @@ pub(crate) use pair::PairBolt;
 pub(crate) use pending::row_bytes;
 pub use rows::ChangesOptions;
 pub(crate) use temporal::TemporalBolt;
+pub(crate) use top::Top;
 pub use upserts::{UpsertTable, add_upsert_router, add_upserts};
 pub(crate) use values::Constants;
 

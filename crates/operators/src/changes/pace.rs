@@ -10,6 +10,8 @@ pub(crate) enum Pace {
     EachFlush,
     /// Before each barrier, and at the end of input. A key then has one change for all its rows in a checkpoint.
     EachCheckpoint,
+    /// At the end of input, in a run without checkpoints.
+    AtEnd,
 }
 
 impl Pace {
@@ -20,6 +22,11 @@ impl Pace {
 
     /// Returns `true` if the current flush must emit. The call for the last watermark must always do so.
     pub fn is_due(self, out: &Collector<'_>) -> bool {
-        self == Self::EachFlush || out.is_at_barrier() || out.current_watermark() == Some(Timestamp::MAX)
+        let is_due = match self {
+            Self::EachFlush => true,
+            Self::EachCheckpoint => out.is_at_barrier(),
+            Self::AtEnd => false,
+        };
+        is_due || out.current_watermark() == Some(Timestamp::MAX)
     }
 }

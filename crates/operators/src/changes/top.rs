@@ -16,7 +16,7 @@ use crate::values::append;
 /// One copy of a row. Only a new one has its values.
 type Candidate<'a> = (&'a SortKey, Option<&'a [Value]>);
 
-pub(super) struct Top {
+pub(crate) struct Top {
     limit: Limit,
     /// The current result.
     result: Vec<Value>,
@@ -39,7 +39,7 @@ impl Top {
     }
 
     /// Adds rows to a partition, and emits the changes of its result if there is an `output`.
-    pub fn update(
+    pub(super) fn update(
         &mut self,
         (over, Partitions(table)): (&OverWindow, Partitions),
         best: &Best<'_>,

@@ -76,8 +76,18 @@ impl Total {
     }
 
     /// Adds the state of some rows that a `PartialBolt` has combined.
-    pub fn merge(&mut self, state: &Value) -> Result<(), AggregateError> {
+    pub fn merge(&mut self, aggregate: &Aggregate, state: &Value) -> Result<(), AggregateError> {
         match (self, state.as_list()) {
+            (total, Some(arguments)) if aggregate.combines_as_list() => {
+                arguments.iter().for_each(|argument| total.add(argument, 1));
+                Ok(())
+            }
+            (total, Some([Value::Int(count), terms @ ..])) if aggregate.sums_decimals() => {
+                terms.iter().for_each(|term| total.add(term, 1));
+                // Zeros make up the number of terms, which an average needs.
+                total.add(&Value::Float(0.0), count - terms.len() as i64);
+                Ok(())
+            }
             (Self::Plain(accumulator), _) if accumulator.width() == 1 => {
                 accumulator.merge_written(std::slice::from_ref(state))
             }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use squall::{BoltDeclarer, Checkpoints, LATE_SETTING, SourceSettings, Timestamp, TopologyBuilder};
 use squall_connectors::registry::OptionError;
+use squall_operators::Precomputation;
 use squall_operators::{
     Added, CHANGES, COMPLETE, Delivery, QueryOptions, StoppedClock, add_delivery, add_operator, add_plan,
 };
@@ -130,6 +131,7 @@ impl Pipeline {
             parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
+            precomputed: BTreeMap::new(),
             began: Timestamp::from_micros(0) + std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| target.takes_checkpoints()) {
@@ -176,6 +178,8 @@ struct Builder<'a> {
     topology: TopologyBuilder,
     /// For each stream of the file, the runtime's components and streams that make it up.
     streams: BTreeMap<String, Vec<(String, String)>>,
+    /// For each query that has not been added yet, the work that its sources do for it.
+    precomputed: BTreeMap<String, Vec<Arc<Precomputation>>>,
     /// The time at which the topology was built.
     began: Timestamp,
 }
@@ -204,7 +208,7 @@ impl Builder<'_> {
                     self.pipeline.streams.get(&format!("{id}.late")).map_or_else(Vec::new, |_| own("late")),
                 )
             }
-            Kind::Query { tables, keys, .. } => {
+            Kind::Query { keys, .. } => {
                 let query = self.plan.query(component);
                 let mut options = self.query_options(component);
                 options.ttl = keys.ttl.map(|it| it.0);
@@ -213,9 +217,10 @@ impl Builder<'_> {
                 options.stopped_clock = self.stopped_clock();
                 // Changes leave a pipeline's queries only through a delivery.
                 options.emits_at_checkpoints = true;
-                options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
+                options.tables = self.tables_of(component);
 
-                let parts = add_plan(&mut self.topology, id, &query.physical, &options);
+                let precomputed = self.precomputed.remove(id).unwrap_or_default();
+                let parts = add_plan(&mut self.topology, id, &query.physical, &options, &precomputed);
                 self.set_call_policy(component, &parts)?;
                 added(parts)
             }
@@ -368,13 +373,29 @@ impl Builder<'_> {
             settings = settings.rate(rate);
         }
         let (parallelism, tasks) = self.counts(component);
-        let pushdown = pushdown::plan(self.pipeline, component);
-        let work = pushdown::precomputation(self.pipeline, self.plan, component, &pushdown);
-        let precomputing = work.and_then(|work| connector.precomputing(work));
+        let mut pushdown = pushdown::plan(self.pipeline, component);
+        if connector.precomputes() {
+            pushdown.precompute = self.precomputation(component).map(|work| work as _);
+        }
 
-        let connector = precomputing.as_deref().unwrap_or(connector);
         connector.add(&mut self.topology, &component.id, settings, &pushdown)?.parallelism(parallelism).tasks(tasks);
         Ok(())
+    }
+
+    /// Returns the work that a source does for its reader, and keeps it for that reader's bolts.
+    fn precomputation(&mut self, source: &Component) -> Option<Arc<Precomputation>> {
+        let (reader, node) = pushdown::only_reader(self.pipeline, self.plan, source)?;
+        let mut options = QueryOptions::default();
+        options.tables = self.tables_of(reader);
+
+        let work = Arc::new(Precomputation::of(&self.plan.query(reader).physical, node, &options)?);
+        self.precomputed.entry(reader.id.clone()).or_default().push(Arc::clone(&work));
+        Some(work)
+    }
+
+    fn tables_of(&self, query: &Component) -> BTreeMap<String, squall_operators::Table> {
+        let Kind::Query { tables, .. } = &query.kind else { return BTreeMap::new() };
+        tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect()
     }
 
     fn has_explicit_on_error(&self, component: &Component) -> bool {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use squall::{DataType, Value};
 use squall_formats::{Filter, Pushdown};
-use squall_operators::Precomputation;
+
 use squall_sql::Expr;
 use squall_sql::physical::Operator;
 
@@ -44,7 +44,7 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
         let required = path.into_iter().try_fold(&pipeline.root, Node::get);
         column.data_type != DataType::Text || required.is_some_and(|node| node.item == Item::Bool(true))
     };
-    let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(is_decoded).filter(can_fail).collect();
+    pushdown.checked = (0..schema.columns.len()).filter(is_decoded).filter(can_fail).collect();
     // A node that keeps results finds them by the whole row. Without a key, nothing else has stored that row.
     let mut nodes = queries.iter().flat_map(|query| &query.lowered().nodes);
     let keeps_results = nodes.any(|node| matches!(node.operator, Operator::Keep));
@@ -53,14 +53,14 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     if !needs_whole_rows && !readers.iter().any(|reader| is_read(&reader.id, "rejected") || is_read(&reader.id, "late"))
     {
         let used = queries.iter().flat_map(|query| query.used_columns(&source.id));
-        pushdown.used = Some(used.filter(is_decoded).chain(validated.iter().copied()).collect());
+        pushdown.used = Some(used.filter(is_decoded).collect());
     }
     let filters = queries.iter().map(|query| query.filter(&source.id)).collect::<Option<Vec<_>>>();
     // A skipped record advances event time only by a field that the decoder knows.
     let keeps_time = pushdown.event_time.is_some() || pipeline.event_time_of(source).is_none();
     let can_run = |filters: &Vec<Expr>| !filters.is_empty() && filters.iter().flat_map(Expr::columns).all(is_decoded);
     if let Some(filters) = filters.filter(|filters| keeps_time && can_run(filters)) {
-        let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().chain(validated).collect();
+        let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().collect();
         let mut filter = squall_operators::prefilter(filters);
         // A row that passes can be late or lack its time, so with event time the filter must give one answer.
         if pipeline.event_time_of(source).is_none() {
@@ -71,13 +71,13 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     pushdown
 }
 
-/// Returns the expressions that `source` may evaluate as it decodes, if it has only one reader.
-pub(super) fn precomputation(
-    pipeline: &Pipeline,
+/// Returns the query for which `source` may compute as it decodes, which must be its only reader, and the position of the
+/// node that reads it.
+pub(super) fn only_reader<'p>(
+    pipeline: &'p Pipeline,
     plan: &Plan,
     source: &Component,
-    pushdown: &Pushdown,
-) -> Option<Precomputation> {
+) -> Option<(&'p Component, usize)> {
     // The runtime appends the arrival time to the decoder's row, and late rows would show the extra fields.
     let has_late_reader = !pipeline.readers(&format!("{}.late", source.id)).is_empty();
     if !pipeline.precomputes || has_late_reader || pipeline.schema_of(source).arrival_time.is_some() {
@@ -90,16 +90,10 @@ pub(super) fn precomputation(
         return None;
     }
 
-    let nodes = Vec::from_iter(plan.query(reader).physical.nodes.iter().filter(|node| node.reads_stream(&source.id)));
-    let [node] = nodes.as_slice() else { return None };
-    let work = Precomputation::of(node)?;
-
-    if let Some((decoded, _)) = &pushdown.filter
-        && !work.tested_columns().iter().all(|column| decoded.contains(column))
-    {
-        return None;
-    }
-    Some(work)
+    let nodes = &plan.query(reader).physical.nodes;
+    let reading = Vec::from_iter((0..nodes.len()).filter(|node| nodes[*node].reads_stream(&source.id)));
+    let [node] = reading[..] else { return None };
+    Some((reader, node))
 }
 
 /// Makes a filter pause while it drops almost nothing, because the queries test each row that passes again.
@@ -134,7 +128,9 @@ mod tests {
         );
         let pipeline = Pipeline::parse("t.toml", file.as_bytes(), &[]).unwrap_or_else(|error| panic!("{error}"));
         let pushdown = plan(&pipeline, pipeline.component("s").unwrap());
-        (pushdown.used.map(|used| used.into_iter().collect()), pushdown.filter.map(|(columns, _)| columns))
+        let with_checked = |columns: BTreeSet<usize>| Vec::from_iter(&columns | &pushdown.checked);
+        let tested = pushdown.filter.as_ref().map(|(columns, _)| columns.iter().copied().collect());
+        (pushdown.used.clone().map(with_checked), tested.map(with_checked))
     }
 
     #[test]

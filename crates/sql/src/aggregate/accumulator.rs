@@ -106,6 +106,10 @@ impl Accumulator {
             (State::IntSum { sum, count }, Value::Int(term)) => (*sum, *count) = (*sum + i128::from(*term), *count + 1),
             (State::Min(Value::Int(least)), Value::Int(number)) => *least = *number.min(least),
             (State::Max(Value::Int(greatest)), Value::Int(number)) => *greatest = *number.max(greatest),
+            (State::Min(Value::Float(least)), Value::Float(number)) if *number >= *least => {}
+            (State::Max(Value::Float(greatest)), Value::Float(number)) if *number <= *greatest => {}
+            (State::Min(Value::Timestamp(least)), Value::Timestamp(time)) => *least = *time.min(least),
+            (State::Max(Value::Timestamp(greatest)), Value::Timestamp(time)) => *greatest = *time.max(greatest),
             (State::Distinct(set), _) => set.insert(value),
             _ => self.update_other(value),
         }
@@ -186,7 +190,7 @@ impl Accumulator {
     }
 
     /// Returns an upper bound on the memory that an update with `value` retains.
-    #[inline]
+    #[inline(always)]
     pub fn retained_bytes(&self, value: &Value) -> usize {
         match self.0 {
             State::Distinct(_) | State::Items(_) => size_of::<Value>() + value.payload_bytes(),

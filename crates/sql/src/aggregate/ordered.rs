@@ -112,14 +112,17 @@ impl Collect {
         }
 
         let mut sorted: Vec<&Value> = arguments.iter().collect();
+        if let Some(at) = self.position(sorted.len()) {
+            let (_, selected, later) = sorted.select_nth_unstable_by(at, |a, b| order.compare(a, b));
+            let next = later.iter().min_by(|a, b| order.compare(a, b)).unwrap_or(selected);
+            return Ok(self.select(arguments.len(), selected, next));
+        }
+
         sorted.sort_by(|a, b| order.compare(a, b));
         let values = || sorted.iter().map(|argument| part(argument, 0));
         let is_too_large = |bytes: usize| bytes > MAX_BYTES;
         match self {
-            Self::Interpolated(_) | Self::Nearest(_) => {
-                let at = self.position(sorted.len()).ok_or(AggregateError::Malformed)?;
-                Ok(self.select(sorted.len(), sorted[at], sorted.get(at + 1).unwrap_or(&sorted[at])))
-            }
+            Self::Interpolated(_) | Self::Nearest(_) => Err(AggregateError::Malformed),
             Self::Mode => {
                 let longest = sorted.chunk_by(PartialEq::eq).min_by_key(|run| Reverse(run.len()));
                 Ok(longest.map_or(Value::Null, |run| part(run[0], 0).clone()))

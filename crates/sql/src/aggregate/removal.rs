@@ -44,6 +44,14 @@ impl Aggregate {
         )
     }
 
+    /// Returns `true` if a combiner passes on a list of the arguments. The states of these aggregates do not merge exactly,
+    /// but a list saves the shuffle and the lookup of each row.
+    pub fn combines_as_list(&self) -> bool {
+        let is_statistic =
+            matches!(self.function, Function::Variance { .. } | Function::Stddev { .. } | Function::Regression(_));
+        !self.distinct && (is_statistic || self.percentile_position(1).is_some())
+    }
+
     /// Returns `Some(true)` if the result is the greatest argument, and `Some(false)` if it is the least.
     pub fn extreme(&self) -> Option<bool> {
         matches!(self.function, Function::Min | Function::Max).then_some(self.function == Function::Max)

@@ -11,9 +11,10 @@ use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
 use super::json_null::{Traced, untraced};
-use super::logic::{self, Comparison};
+use super::logic;
 use super::node::{Bound, Node, Operand, unsupported};
 use super::nominal::{Part, as_stored};
+use super::order::Comparison;
 use super::repeats::{Call, Repeats};
 use super::types::Type;
 use super::{Environment, Scope, cast, json_null, literal, members, nested, reshape, scalar_subquery};
@@ -130,7 +131,7 @@ impl<'a> Binder<'a> {
 
         // Inside `to_timestamp`, the same call can have another value.
         if let Some(repeats) = self.repeats.as_mut().filter(|_| !self.is_epoch)
-            && matches!((expr, &operand.node), (Ast::Function(_) | Ast::Cast { .. }, Node::Call(_)))
+            && matches!((expr, &operand.node), (Ast::Function(_) | Ast::Cast { .. }, Node::Call(..)))
         {
             let call = Call { syntax: expr.clone(), columns: self.columns[first_column..].to_vec() };
             operand.node = repeats.visit(call, operand.node);

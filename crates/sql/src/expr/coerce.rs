@@ -1,5 +1,6 @@
 //! The conversions that need no cast.
 
+use squall_types::vector::{Data, Vector};
 use squall_types::{Decimal, FromValue as _, Value};
 
 use super::cast;
@@ -44,12 +45,34 @@ impl Operand {
             }
             (from, _) => {
                 Ok(match (from.widening(target), from.item().zip(target.item()).and_then(|(a, b)| a.widening(b))) {
-                    (Some(convert), _) => self.map(target, convert),
+                    (Some(convert), _) => self.widen(target, convert),
                     (_, Some(convert)) => self.map(target, move |list| crate::functions::list::map(list, convert)),
                     (None, None) => Self { ty: target, ..self },
                 })
             }
         }
+    }
+
+    /// Applies a [widening](Type::widening). A column of numbers changes its type without a call for each row.
+    fn widen(self, target: Type, convert: fn(&Value) -> Eval<Value>) -> Self {
+        let input = [self.node.clone()];
+        let is_number = self.ty != Type::Interval && (target == Type::Float || target.is_decimal());
+        let widened = self.map(target, convert);
+        if !is_number {
+            return widened;
+        }
+
+        let node = widened.node.with_kernel(&input, move |vectors| {
+            let numbers = &vectors[0];
+            let data = match numbers.data() {
+                Data::Floats(_) | Data::Decimals { .. } if target == Type::Float => numbers.data().clone(),
+                Data::Ints(ints) if target == Type::Float => Data::Floats(ints.iter().map(|it| *it as f64).collect()),
+                Data::Ints(ints) if numbers.decimals().is_some() => Data::Decimals { digits: ints.clone(), scale: 0 },
+                _ => return numbers.map(&mut |it| if it.is_null() { Some(Value::Null) } else { convert(it).ok() }),
+            };
+            Some(Vector::new(data).with_nulls(numbers.mask().map(<[bool]>::to_vec)))
+        });
+        Self { node, ..widened }
     }
 
     /// Turns a float constant, such as the literal `0.9`, into a decimal.

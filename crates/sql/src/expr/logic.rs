@@ -2,68 +2,22 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use sqlparser::ast::BinaryOperator;
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
+use squall_types::vector::Vector;
 
 use super::coerce::{JSON_HELP, unify};
-use super::node::{Bound, Eval, Node, Operand, column, combine, mismatch};
-use super::order::total_order;
+use super::kernels;
+use super::node::{Bound, Eval, Node, Operand, column, combine, mismatch, nodes_of};
+use super::order::{Comparison, order, total_order};
 use super::types::Type;
 use crate::SqlError;
 
 /// Up to this length, testing each item of a list is faster than bisection.
 const MAX_SCANNED_ITEMS: usize = 8;
-
-/// A comparison operator, as the set of orderings for which it is true.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) struct Comparison {
-    less: bool,
-    equal: bool,
-    greater: bool,
-}
-
-impl Comparison {
-    pub fn of(op: &BinaryOperator) -> Option<Self> {
-        let (less, equal, greater) = match op {
-            BinaryOperator::Eq => (false, true, false),
-            BinaryOperator::NotEq => (true, false, true),
-            BinaryOperator::Lt => (true, false, false),
-            BinaryOperator::LtEq => (true, true, false),
-            BinaryOperator::Gt => (false, false, true),
-            BinaryOperator::GtEq => (false, true, true),
-            _ => return None,
-        };
-        Some(Self { less, equal, greater })
-    }
-
-    fn needs_order(self) -> bool {
-        self.less != self.greater
-    }
-
-    #[inline]
-    fn apply(self, a: &Value, b: &Value) -> Option<bool> {
-        order(a, b).map(|ordering| match ordering {
-            Ordering::Less => self.less,
-            Ordering::Equal => self.equal,
-            Ordering::Greater => self.greater,
-        })
-    }
-}
-
-/// Compares two values of one SQL type. Returns `None` if either is NULL.
-#[inline]
-fn order(a: &Value, b: &Value) -> Option<Ordering> {
-    match (a, b) {
-        (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
-        (Value::Timestamp(a), Value::Timestamp(b)) => Some(a.cmp(b)),
-        (Value::Null, _) | (_, Value::Null) => None,
-        // NaN equals itself and sorts last.
-        (Value::Float(x), Value::Float(y)) => x.partial_cmp(y).or_else(|| Some(a.cmp(b))),
-        _ => Some(total_order(a, b)),
-    }
-}
 
 #[inline]
 fn equal(a: &Value, b: &Value) -> Option<bool> {
@@ -93,6 +47,18 @@ fn condition(
     combine(operands, Type::Bool, span, |nodes| Node::test(move |row| test(&nodes, row)))
 }
 
+/// Like [`condition`], with a column form.
+fn vectorized(
+    operands: Vec<Operand>,
+    span: Span,
+    test: impl Fn(&[Node], &[Value]) -> Eval<Option<bool>> + Send + Sync + 'static,
+    compute: impl Fn(&[Arc<Vector>]) -> Option<Vector> + Send + Sync + 'static,
+) -> Operand {
+    let inputs = nodes_of(&operands);
+    let operand = condition(operands, span, test);
+    Operand { node: operand.node.with_kernel(&inputs, compute), ..operand }
+}
+
 pub(super) fn compare(mut operands: Vec<Operand>, comparison: Comparison, span: Span) -> Bound {
     comparable(&mut operands, "a comparison", comparison.needs_order(), span)?;
     let node = match (operands[0].node.clone(), operands[1].node.clone()) {
@@ -108,7 +74,9 @@ pub(super) fn compare(mut operands: Vec<Operand>, comparison: Comparison, span: 
         }
         (left, right) => Node::test(move |row| Ok(comparison.apply(&*left.get(row)?, &*right.get(row)?))),
     };
-    Ok(combine(operands, Type::Bool, span, |_| node))
+    Ok(combine(operands, Type::Bool, span, |nodes| {
+        node.with_kernel(&nodes, move |sides| kernels::compare(&sides[0], &sides[1], comparison))
+    }))
 }
 
 pub(super) fn negate(operand: Operand, negated: bool) -> Operand {
@@ -116,13 +84,15 @@ pub(super) fn negate(operand: Operand, negated: bool) -> Operand {
         return operand;
     }
     let span = operand.span;
-    condition(vec![operand], span, |nodes, row| Ok(nodes[0].truth(row)?.map(|truth| !truth)))
+    let test = |nodes: &[Node], row: &[Value]| Ok(nodes[0].truth(row)?.map(|truth| !truth));
+    vectorized(vec![operand], span, test, |vectors| kernels::not(&vectors[0]))
 }
 
 /// Compiles `OR` if `decisive` is true, and `AND` otherwise. The right side is skipped if the left side decides.
 pub(super) fn connect(left: Operand, right: Operand, decisive: bool, span: Span) -> Bound {
     let operands = vec![left.coerce(Type::Bool)?, right.coerce(Type::Bool)?];
-    Ok(condition(operands, span, move |nodes, row| decide(nodes.iter().map(|node| node.truth(row)), decisive)))
+    let test = move |nodes: &[Node], row: &[Value]| decide(nodes.iter().map(|node| node.truth(row)), decisive);
+    Ok(vectorized(operands, span, test, move |sides| kernels::connect(sides, decisive)))
 }
 
 /// Returns `decisive` as soon as one of `truths` equals it, otherwise NULL if one is NULL, otherwise its opposite.
@@ -141,7 +111,8 @@ fn decide(truths: impl IntoIterator<Item = Eval<Option<bool>>>, decisive: bool) 
 
 pub(super) fn is_null(operand: Operand) -> Operand {
     let span = operand.span;
-    condition(vec![operand], span, |nodes, row| Ok(Some(nodes[0].get(row)?.is_null())))
+    let test = |nodes: &[Node], row: &[Value]| Ok(Some(nodes[0].get(row)?.is_null()));
+    vectorized(vec![operand], span, test, |vectors| Some(kernels::is_null(&vectors[0])))
 }
 
 /// Tests whether all values of a row are NULL or, if `negated`, whether none is.
@@ -197,10 +168,16 @@ pub(super) fn compare_rows(mut columns: Vec<Vec<Operand>>, comparison: Compariso
 
 pub(super) fn between(mut operands: Vec<Operand>, span: Span) -> Bound {
     comparable(&mut operands, "BETWEEN", true, span)?;
-    Ok(condition(operands, span, |nodes, row| {
+
+    let test = |nodes: &[Node], row: &[Value]| {
         let value = nodes[0].get(row)?;
-        let bounds = [(&nodes[1], Ordering::Less), (&nodes[2], Ordering::Greater)].into_iter();
-        decide(bounds.map(|(bound, outside)| Ok(order(&value, &*bound.get(row)?).map(|o| o != outside))), false)
+        let bounds = [(&nodes[1], Comparison::AT_LEAST), (&nodes[2], Comparison::AT_MOST)].into_iter();
+        decide(bounds.map(|(bound, comparison)| Ok(comparison.apply(&value, &*bound.get(row)?))), false)
+    };
+    Ok(vectorized(operands, span, test, |vectors| {
+        let above = kernels::compare(&vectors[0], &vectors[1], Comparison::AT_LEAST)?;
+        let below = kernels::compare(&vectors[0], &vectors[2], Comparison::AT_MOST)?;
+        kernels::connect(&[above, below].map(Arc::new), false)
     }))
 }
 
@@ -222,13 +199,15 @@ fn in_constants(value: Operand, mut items: Vec<Value>, span: Span) -> Operand {
     let absent = if items.iter().any(Value::is_null) { None } else { Some(false) };
     items.sort_by(total_order);
 
-    condition(vec![value], span, move |nodes, row| {
-        Ok(match &*nodes[0].get(row)? {
-            Value::Null => None,
-            value if contains(&items, value) => Some(true),
-            _ => absent,
-        })
-    })
+    let is_listed = Arc::new(move |value: &Value| match value {
+        Value::Null => None,
+        value if contains(&items, value) => Some(true),
+        _ => absent,
+    });
+    let for_row = Arc::clone(&is_listed);
+
+    let test = move |nodes: &[Node], row: &[Value]| Ok(for_row(&*nodes[0].get(row)?));
+    vectorized(vec![value], span, test, move |vectors| vectors[0].map(&mut |value| Some(is_listed(value).into())))
 }
 
 #[inline]
@@ -292,9 +271,10 @@ pub(super) fn case(subject: Option<Operand>, conditions: Vec<Operand>, mut resul
     }
     results.append(&mut tests);
     Ok(combine(results, ty, span, |mut results| {
+        let inputs = results.clone();
         let mut tests = results.split_off(arms + 1);
         let subject = has_subject.then(|| tests.remove(0));
-        Node::call(move |row| {
+        let node = Node::call(move |row| {
             let subject = subject.as_ref().map(|subject| subject.get(row)).transpose()?;
             for (test, result) in tests.iter().zip(&results) {
                 let truth = match &subject {
@@ -306,17 +286,24 @@ pub(super) fn case(subject: Option<Operand>, conditions: Vec<Operand>, mut resul
                 }
             }
             results[arms].eval(row)
-        })
+        });
+
+        if has_subject {
+            return node;
+        }
+        node.with_kernel(&inputs, move |vectors| kernels::case(&vectors[..=arms], &vectors[arms + 1..]))
     }))
 }
 
 pub(super) fn coalesce(mut operands: Vec<Operand>, span: Span) -> Bound {
     let ty = unify(&mut operands, "coalesce")?;
     Ok(combine(operands, ty, span, |nodes| {
-        Node::call(move |row| {
+        let inputs = nodes.clone();
+        let node = Node::call(move |row| {
             let mut values = nodes.iter().map(|node| node.eval(row));
             values.find(|value| !matches!(value, Ok(Value::Null))).unwrap_or(Ok(Value::Null))
-        })
+        });
+        node.with_kernel(&inputs, kernels::coalesce)
     }))
 }
 

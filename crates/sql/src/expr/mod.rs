@@ -2,12 +2,14 @@
 
 mod arguments;
 mod bind;
+mod block;
 pub(crate) mod call;
 pub(crate) mod cast;
 pub(crate) mod coerce;
 mod differences;
 pub(crate) mod flink;
 mod json_null;
+mod kernels;
 mod literal;
 pub(crate) mod logic;
 pub(crate) mod members;

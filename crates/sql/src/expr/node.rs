@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
+use squall_types::vector::{Block, Vector};
 
 use super::types::Type;
 use crate::{EvalError, SqlError};
@@ -12,6 +13,11 @@ use crate::{EvalError, SqlError};
 pub(crate) type Eval<T> = Result<T, EvalError>;
 pub(super) type Bound = Result<Operand, SqlError>;
 type Closure<T> = Arc<dyn Fn(&[Value]) -> Eval<T> + Send + Sync>;
+/// The column form of a node. It returns `None` if a row fails, or if it has no loop for the form of an input.
+type Kernel = Arc<dyn Fn(&Block) -> Option<Vector> + Send + Sync>;
+
+type Convert = dyn Fn(&Value) -> Eval<Value> + Send + Sync;
+type Compute = dyn Fn(&[Arc<Vector>]) -> Option<Vector> + Send + Sync;
 
 /// Larger constants are computed for each row, so that a short query cannot hold a lot of memory.
 const MAX_FOLDED_BYTES: usize = 64 << 10;
@@ -21,20 +27,57 @@ const MAX_FOLDED_BYTES: usize = 64 << 10;
 pub(crate) enum Node {
     Column(usize),
     Constant(Value),
-    Call(Closure<Value>),
+    Call(Closure<Value>, Option<Kernel>),
     /// A condition. `None` is NULL.
-    Test(Closure<Option<bool>>),
+    Test(Closure<Option<bool>>, Option<Kernel>),
     /// A parameter of a query that is only described. It is NULL, and records the type to which it is first converted.
     Unbound(Arc<OnceLock<Type>>),
 }
 
 impl Node {
     pub fn call(closure: impl Fn(&[Value]) -> Eval<Value> + Send + Sync + 'static) -> Self {
-        Self::Call(Arc::new(closure))
+        Self::Call(Arc::new(closure), None)
     }
 
     pub fn test(closure: impl Fn(&[Value]) -> Eval<Option<bool>> + Send + Sync + 'static) -> Self {
-        Self::Test(Arc::new(closure))
+        Self::Test(Arc::new(closure), None)
+    }
+
+    /// Gives a call or a test a column form, which `compute` derives from the values of its `inputs`. It gets none unless
+    /// all of them have one.
+    pub fn with_kernel(
+        self,
+        inputs: &[Self],
+        compute: impl Fn(&[Arc<Vector>]) -> Option<Vector> + Send + Sync + 'static,
+    ) -> Self {
+        self.with_boxed_kernel(inputs.to_vec(), Box::new(compute))
+    }
+
+    fn with_boxed_kernel(mut self, inputs: Vec<Self>, compute: Box<Compute>) -> Self {
+        if let Self::Call(_, kernel) | Self::Test(_, kernel) = &mut self
+            && inputs.iter().all(Self::is_vectorized)
+        {
+            *kernel = Some(Arc::new(move |block| {
+                let vectors: Option<Vec<_>> = inputs.iter().map(|input| input.vector(block)).collect();
+                compute(&vectors?)
+            }));
+        }
+        self
+    }
+
+    pub fn is_vectorized(&self) -> bool {
+        !matches!(self, Self::Call(_, None) | Self::Test(_, None))
+    }
+
+    /// Computes the value of each row in the column form. Returns `None` if there is none, or if it fails.
+    pub fn vector(&self, block: &Block) -> Option<Arc<Vector>> {
+        match self {
+            Self::Column(index) => block.columns().get(*index).cloned(),
+            Self::Constant(_) | Self::Unbound(_) => {
+                Some(Arc::new(Vector::constant(self.as_constant()?.clone(), block.rows())))
+            }
+            Self::Call(_, kernel) | Self::Test(_, kernel) => kernel.as_ref()?(block).map(Arc::new),
+        }
     }
 
     pub fn as_constant(&self) -> Option<&Value> {
@@ -50,8 +93,8 @@ impl Node {
         match self {
             Self::Column(index) => column(row, *index).map(Cow::Borrowed),
             Self::Constant(value) => Ok(Cow::Borrowed(value)),
-            Self::Call(call) => call(row).map(Cow::Owned),
-            Self::Test(test) => Ok(Cow::Owned(test(row)?.map_or(Value::Null, Value::Bool))),
+            Self::Call(call, _) => call(row).map(Cow::Owned),
+            Self::Test(test, _) => Ok(Cow::Owned(test(row)?.map_or(Value::Null, Value::Bool))),
             Self::Unbound(_) => Ok(Cow::Owned(Value::Null)),
         }
     }
@@ -59,14 +102,14 @@ impl Node {
     #[inline]
     pub fn eval(&self, row: &[Value]) -> Eval<Value> {
         match self {
-            Self::Call(call) => call(row),
+            Self::Call(call, _) => call(row),
             _ => self.get(row).map(Cow::into_owned),
         }
     }
 
     #[inline]
     pub fn truth(&self, row: &[Value]) -> Eval<Option<bool>> {
-        if let Self::Test(test) = self {
+        if let Self::Test(test, _) = self {
             return test(row);
         }
         match &*self.get(row)? {
@@ -116,12 +159,21 @@ impl Operand {
 
     /// Applies `convert` to the operand's value. NULL stays NULL.
     pub fn map(self, ty: Type, convert: impl Fn(&Value) -> Eval<Value> + Send + Sync + 'static) -> Self {
-        let (constant, input) = (self.is_constant(), self.node);
+        self.map_shared(ty, Arc::new(convert))
+    }
+
+    fn map_shared(self, ty: Type, convert: Arc<Convert>) -> Self {
+        let for_row = Arc::clone(&convert);
+        let input = self.node.clone();
         let node = Node::call(move |row| match &*input.get(row)? {
             Value::Null => Ok(Value::Null),
-            value => convert(value),
+            value => for_row(value),
         });
-        Self { node: node.fold(constant), ty, span: self.span }
+
+        let node = node.with_kernel(std::slice::from_ref(&self.node), move |vectors| {
+            vectors[0].map(&mut |value| if value.is_null() { Some(Value::Null) } else { convert(value).ok() })
+        });
+        Self { node: node.fold(self.is_constant()), ty, span: self.span }
     }
 }
 
@@ -133,4 +185,9 @@ pub(super) fn unsupported(feature: &str, span: Span) -> SqlError {
 pub(crate) fn combine(operands: Vec<Operand>, ty: Type, span: Span, build: impl FnOnce(Vec<Node>) -> Node) -> Operand {
     let constant = operands.iter().all(Operand::is_constant);
     Operand { node: build(operands.into_iter().map(|operand| operand.node).collect()).fold(constant), ty, span }
+}
+
+/// Returns the nodes of some operands.
+pub(crate) fn nodes_of(operands: &[Operand]) -> Vec<Node> {
+    operands.iter().map(|operand| operand.node.clone()).collect()
 }

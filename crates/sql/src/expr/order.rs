@@ -1,8 +1,68 @@
-//! The total order of values in expressions.
+//! The order of values in expressions, and the operators that compare them.
 
 use std::cmp::Ordering;
 
+use sqlparser::ast::BinaryOperator;
 use squall_types::{Decimal, FromValue as _, Value};
+
+/// A comparison operator, as the set of orderings for which it is true.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Comparison {
+    less: bool,
+    pub equal: bool,
+    greater: bool,
+}
+
+impl Comparison {
+    pub const AT_LEAST: Self = Self { less: false, equal: true, greater: true };
+    pub const AT_MOST: Self = Self { less: true, equal: true, greater: false };
+
+    pub fn of(op: &BinaryOperator) -> Option<Self> {
+        let (less, equal, greater) = match op {
+            BinaryOperator::Eq => (false, true, false),
+            BinaryOperator::NotEq => (true, false, true),
+            BinaryOperator::Lt => (true, false, false),
+            BinaryOperator::LtEq => (true, true, false),
+            BinaryOperator::Gt => (false, false, true),
+            BinaryOperator::GtEq => (false, true, true),
+            _ => return None,
+        };
+        Some(Self { less, equal, greater })
+    }
+
+    pub fn needs_order(self) -> bool {
+        self.less != self.greater
+    }
+
+    /// This has no branch, which rows in random order would mispredict.
+    #[inline]
+    pub fn holds(self, ordering: Ordering) -> bool {
+        (self.less & ordering.is_lt()) | (self.equal & ordering.is_eq()) | (self.greater & ordering.is_gt())
+    }
+
+    #[inline]
+    pub fn apply(self, a: &Value, b: &Value) -> Option<bool> {
+        order(a, b).map(|ordering| self.holds(ordering))
+    }
+}
+
+/// Compares two values of one SQL type. Returns `None` if either is NULL.
+#[inline]
+pub(super) fn order(a: &Value, b: &Value) -> Option<Ordering> {
+    match (a, b) {
+        (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
+        (Value::Timestamp(a), Value::Timestamp(b)) => Some(a.cmp(b)),
+        (Value::Null, _) | (_, Value::Null) => None,
+        (Value::Float(a), Value::Float(b)) => Some(float_order(*a, *b)),
+        _ => Some(total_order(a, b)),
+    }
+}
+
+/// NaN equals itself and sorts last.
+#[inline]
+pub(super) fn float_order(a: f64, b: f64) -> Ordering {
+    a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
+}
 
 /// Differs from `Value::cmp` in that `1` equals `1.0`, as in JSON, and NULL sorts last in a list.
 pub(crate) fn total_order(a: &Value, b: &Value) -> Ordering {

@@ -9,7 +9,8 @@ use squall_types::{Decimal, DecimalError, Value};
 use super::Builtin;
 use super::math::division_by_zero;
 use super::param::{Exact, Int};
-use crate::expr::node::{Eval, Node, Operand};
+use super::short_decimals;
+use crate::expr::node::{Eval, Node, Operand, nodes_of};
 use crate::expr::types::Type;
 use crate::{EvalError, SqlError};
 
@@ -58,16 +59,19 @@ pub(crate) fn is_too_small(number: f64) -> bool {
 pub(super) fn build(exact: &Builtin, args: Vec<Operand>) -> Result<Node, SqlError> {
     let is_twin = |it: &&Builtin| (it.name, it.params.len(), it.result) == (exact.name, args.len(), Type::Float);
     let Some(float) = super::builtins().find(is_twin) else { return (exact.build)(args) };
+    let name = exact.name;
     let column = |(index, arg): (usize, &Operand)| Operand { node: Node::Column(index), ..*arg };
     let columns: Vec<_> = args.iter().enumerate().map(column).collect();
     let (exact, float) = ((exact.build)(columns.clone())?, (float.build)(columns)?);
-    Ok(Node::call(move |row| {
+    let inputs = nodes_of(&args);
+    let node = Node::call(move |row| {
         let mut values = [Value::Null, Value::Null];
         for (value, arg) in values.iter_mut().zip(&args) {
             *value = arg.node.eval(row)?;
         }
         if values.iter().any(is_beyond) { float.eval(&values) } else { exact.eval(&values) }
-    }))
+    });
+    Ok(short_decimals::with_kernel(node, name, &inputs))
 }
 
 /// Returns the type of the result of one of [`FUNCTIONS`]. Its scale is fixed where PostgreSQL's would be.

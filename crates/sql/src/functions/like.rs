@@ -8,7 +8,7 @@ use crate::EvalError;
 use crate::expr::node::Eval;
 
 pub(super) const OPERATORS: &[Builtin] = &[
-    builtin!("LIKE", Bool, |text: Text, pattern: Compiled<Like<false>>| pattern.matches(text)),
+    looped!("LIKE", Bool, |text: Text, pattern: Compiled<Like<false>>| pattern.matches(text)),
     builtin!("ILIKE", Bool, |text: Text, pattern: Compiled<Like<true>>| pattern.matches(text)),
     builtin!("SIMILAR TO", Bool, |text: Text, pattern: Compiled<Similar>| pattern.0.is_match(text)),
     builtin!("ESCAPE", Text, |pattern: Text, escape: Text| with_backslashes(pattern, escape)),

@@ -26,10 +26,40 @@ macro_rules! builtin {
     };
 }
 
+/// Like `builtin!`, and also loops over columns. That adds code, and runs the function for rows that a condition would
+/// exclude, so it is for cheap functions that many queries call.
+macro_rules! looped {
+    ($name:literal, $result:ident, |$($arg:ident: $param:ty),+| $body:expr) => {{
+        const ROWS: $crate::functions::Builtin = builtin!($name, $result, |$($arg: $param),+| $body);
+
+        $crate::functions::Builtin {
+            build: |args| {
+                use $crate::functions::columns::{ColumnParam, IntoCell, each_row};
+
+                let inputs = $crate::expr::node::nodes_of(&args);
+                let node = (ROWS.build)(args.clone())?;
+                let mut args = args.into_iter();
+                $(let $arg = $crate::functions::param::Argument::<$param>::new(args.next())?;)+
+
+                Ok(node.with_kernel(&inputs, move |vectors| {
+                    let mut rest = vectors.iter();
+                    $(let $arg = <$param as ColumnParam>::open(&$arg.state, rest.next()?)?;)+
+                    each_row(vectors, |row| {
+                        $(let $arg = <$param as ColumnParam>::item(&$arg, row)?;)+
+                        IntoCell::into_cell($body)
+                    })
+                }))
+            },
+            ..ROWS
+        }
+    }};
+}
+
 mod batch;
 mod bucket;
 pub(crate) mod bytes;
 pub(crate) mod calendar;
+pub(crate) mod columns;
 mod concat;
 pub(crate) mod decimal;
 pub(crate) mod flink;
@@ -48,6 +78,7 @@ pub(crate) mod param;
 pub(crate) mod regexp;
 mod registry;
 pub(crate) mod session_zone;
+mod short_decimals;
 mod template;
 mod text;
 mod time;

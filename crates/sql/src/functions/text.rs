@@ -8,7 +8,7 @@ use crate::EvalError;
 use crate::expr::node::Eval;
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
-    builtin!("length", Int, |s: Text| s.chars().count()),
+    looped!("length", Int, |s: Text| s.chars().count()),
     builtin!("char_length", Int, |s: Text| s.chars().count()),
     builtin!("character_length", Int, |s: Text| s.chars().count()),
     builtin!("octet_length", Int, |s: Text| s.len()),
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
         let start = offset(s, from.saturating_sub(1));
         s[start..].find(part).map_or(0, |at| length(&s[..start + at]) + 1)
     }),
-    builtin!("starts_with", Bool, |s: Text, prefix: Text| s.starts_with(prefix)),
+    looped!("starts_with", Bool, |s: Text, prefix: Text| s.starts_with(prefix)),
     builtin!("^@", Bool, |s: Text, prefix: Text| s.starts_with(prefix)),
     builtin!("replace", Text, |s: Text, from: Text, to: Text| replace(s, from, to)),
     builtin!("translate", Text, |s: Text, from: Text, to: Text| translate(s, from, to)),

@@ -8,6 +8,7 @@ use squall_types::{Decimal, FromValue as _, Value};
 use super::decimal::{self, TINY};
 use super::math;
 use super::param::{Float, Param as _};
+use super::short_decimals;
 use crate::expr::node::{Eval, Node, Operand, combine};
 use crate::expr::types::Type;
 
@@ -35,7 +36,9 @@ pub(crate) fn call(name: &str, args: &[Operand], span: Span) -> Option<Operand> 
     Some(combine(operands, decimal::result_type(name, args), span, |nodes| {
         // Finding the digits of a float costs more than the arithmetic.
         let constants = [0, 1].map(|side| nodes[side].as_constant().and_then(Decimal::from_value));
-        Node::call(move |row| apply([&*nodes[0].get(row)?, &*nodes[1].get(row)?], &constants, exact, float))
+        let inputs = nodes.clone();
+        let node = Node::call(move |row| apply([&*nodes[0].get(row)?, &*nodes[1].get(row)?], &constants, exact, float));
+        short_decimals::with_kernel(node, name, &inputs)
     }))
 }
 

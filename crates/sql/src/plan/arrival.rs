@@ -54,15 +54,18 @@ impl Transform {
     /// Returns `true` if the caller must [set an arrival number](set_arrival_number) before each row.
     pub fn reads_arrival(&self) -> bool {
         let computed = Vec::from_iter(self.steps.iter().flat_map(super::transform::Step::items));
-        self.items.iter().chain(&computed).any(reads_arrival)
+        self.items.iter().chain(&computed).any(Item::reads_arrival)
     }
 }
 
-fn reads_arrival(item: &Item) -> bool {
-    match item {
-        Item::Expr(expr) => expr.is_arrival(),
-        Item::Filtered(_, item) => reads_arrival(item),
-        Item::Packed(items, _) => items.iter().any(reads_arrival),
-        _ => false,
+impl Item {
+    /// Returns `true` if the item depends on the row's [arrival number](set_arrival_number).
+    pub fn reads_arrival(&self) -> bool {
+        match self {
+            Self::Expr(expr) => expr.is_arrival(),
+            Self::Filtered(_, item) => item.reads_arrival(),
+            Self::Packed(items, _) => items.iter().any(Self::reads_arrival),
+            _ => false,
+        }
     }
 }

@@ -29,6 +29,7 @@ mod frames;
 mod from;
 mod group;
 mod inherited_order;
+mod item_block;
 mod join;
 mod json_null;
 mod key_ranges;

@@ -140,7 +140,7 @@ impl Step {
     }
 
     /// Returns the values that the step computes.
-    pub(super) fn items(&self) -> Vec<Item> {
+    pub fn items(&self) -> Vec<Item> {
         match self {
             Self::Filter(expr) | Self::Unnest(expr) | Self::UnnestNumbered { list: expr, .. } => {
                 vec![Item::Expr(expr.clone())]

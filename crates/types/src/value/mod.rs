@@ -90,8 +90,21 @@ impl Value {
     }
 
     /// Returns `true` if the value is null.
+    #[inline]
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
+    }
+
+    /// Returns a copy. Unlike a clone, it leaves [packed](Str::packed) text in its block.
+    #[inline(always)]
+    pub(crate) fn share(&self) -> Self {
+        match self {
+            Self::Int(number) => Self::Int(*number),
+            Self::Float(number) => Self::Float(*number),
+            Self::Timestamp(time) => Self::Timestamp(*time),
+            Self::Str(text) => Self::Str(text.share()),
+            other => other.clone(),
+        }
     }
 
     /// Returns the number if the value is a float, an int or a [`Decimal`]. Digits that a float cannot hold are rounded.

@@ -65,6 +65,15 @@ impl Str {
         }
     }
 
+    /// Returns a copy. Unlike a clone, it keeps the block of a packed string.
+    #[inline]
+    pub(super) fn share(&self) -> Self {
+        match &self.0 {
+            Repr::Packed(text) => Self(Repr::Packed(text.clone())),
+            _ => self.clone(),
+        }
+    }
+
     #[inline]
     pub(super) fn as_packed(&self) -> Option<&Packed> {
         if let Repr::Packed(text) = &self.0 { Some(text) } else { None }

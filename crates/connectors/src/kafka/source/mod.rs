@@ -295,6 +295,10 @@ impl SourceConnector for KafkaSourceOptions {
         (self.keyless || !self.key.is_empty()).then_some(&self.key[..])
     }
 
+    fn precomputes(&self) -> bool {
+        self.change_key().is_none()
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,
@@ -308,6 +312,7 @@ impl SourceConnector for KafkaSourceOptions {
         let settings = settings.redecoder(layout.decoder.redecoder());
         let mut fields = field_names(columns, &self.key);
         fields.extend(self.keyless.then(|| squall::CHANGE.to_owned()));
+        fields.extend(pushdown.precomputed_fields());
 
         let options = Arc::new(self.clone());
         let Some(pattern) = Pattern::of(&self.client.topic)? else {

@@ -93,7 +93,7 @@ fn build(plan: Plan, memory: u64, output: &Arc<Mutex<Output>>, ender: &Ender) ->
 
     let mut options = QueryOptions::default();
     options.on_error = OnError::Fail;
-    add_plan(&mut topology, RESULT, &plan.nodes, &options);
+    add_plan(&mut topology, RESULT, &plan.nodes, &options, &[]);
 
     for (id, wanted) in collectors {
         let other_side = &names[wanted.lock().join.node];

@@ -32,5 +32,5 @@ fn merges_exactly(aggregate: &Aggregate) -> bool {
         return aggregate.counts_distinct();
     }
 
-    aggregate.extreme().is_some() || (aggregate.is_invertible() && !aggregate.sums_decimals())
+    aggregate.extreme().is_some() || aggregate.is_invertible() || aggregate.combines_as_list()
 }

@@ -1,6 +1,7 @@
 //! Tests of scalar expressions.
 
 mod behaviour;
+mod blocks;
 mod grammar;
 mod hashtags;
 mod limits;
