@@ -1,6 +1,6 @@
 //! A slot's side of a control session: runs one [`Slot`] for each session, and stops it when the session ends.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::rc::Rc;
@@ -70,6 +70,8 @@ pub(super) struct Member {
     leaving: CancellationToken,
     leave_by: Option<Instant>,
     pub totals: Totals,
+    /// Whether the latest session runs a rebuild's shadow.
+    is_shadow: Rc<Cell<bool>>,
 }
 
 impl Member {
@@ -89,6 +91,7 @@ impl Member {
             leaving: CancellationToken::new(),
             leave_by: None,
             totals: Totals::new(),
+            is_shadow: Rc::default(),
         }
     }
 
@@ -155,7 +158,7 @@ impl Member {
             Event::SessionEnded(open) => self.end_session(open),
             Event::Stopped(stopped) => {
                 self.stopping = None;
-                self.totals.end();
+                self.totals.end(self.is_shadow.get());
                 if !stopped {
                     tracing::error!("a component did not stop in time, so the process exits and is started again");
                     return Some(ControllerChange::Ended(Ended::Hung));
@@ -205,6 +208,7 @@ impl Member {
             progress,
             leaving: self.leaving.clone(),
             on_trial: OnceCell::new(),
+            is_shadow: Rc::clone(&self.is_shadow),
         };
         self.session = Some(Box::pin(run.serve(admitted)));
         (self.joined, self.progress) = (slots, watched);
@@ -235,6 +239,7 @@ struct Run {
     /// The slot's metrics. Set only while the version is on trial, because the coordinator must then learn of rejected
     /// records.
     on_trial: OnceCell<Monitor>,
+    is_shadow: Rc<Cell<bool>>,
 }
 
 impl Run {
@@ -250,6 +255,7 @@ impl Run {
 
         let participant = Participant::new(self.context.storage.store().clone(), generation);
         let is_shadow = start.generation.is_shadow;
+        self.is_shadow.set(is_shadow);
         let (commands, received) = mpsc::channel(Session::CAPACITY);
         let (reporter, mut reports) = mpsc::channel(Session::CAPACITY);
         let work = async {

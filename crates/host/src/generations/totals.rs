@@ -33,8 +33,8 @@ impl Totals {
     }
 
     /// Keeps the counters of a generation whose lanes have stopped.
-    pub(super) fn end(&mut self) {
-        self.earlier = self.read().components.into_iter().map(stopped).collect();
+    pub(super) fn end(&mut self, is_shadow: bool) {
+        self.earlier = self.read().components.into_iter().map(|it| stopped(it, is_shadow)).collect();
         self.running = None;
     }
 
@@ -58,11 +58,13 @@ impl Totals {
     }
 }
 
-/// Clears the values that describe running tasks. Rows that were not committed count as lost, and are read again.
-fn stopped(mut it: v1::ComponentStats) -> v1::ComponentStats {
+/// Clears the values that describe running tasks. Rows that were not committed count as lost, and are read again. A
+/// shadow commits none, and its next round continues after them.
+fn stopped(mut it: v1::ComponentStats, is_shadow: bool) -> v1::ComponentStats {
     it.opening = false;
     it.stopped = true;
-    it.lost += std::mem::take(&mut it.pending);
+    let settled = if is_shadow { &mut it.acked } else { &mut it.lost };
+    *settled += std::mem::take(&mut it.pending);
     (it.oldest_pending_ms, it.queued_rows, it.event_time, it.problem) = (0, 0, None, None);
     (it.gauges, it.texts, it.task_times, it.task_loads, it.issues) = Default::default();
     it
@@ -115,9 +117,15 @@ mod tests {
             ..v1::ComponentStats::default()
         };
         let mut sum = generation(5);
-        add(&mut sum, &stopped(generation(10)));
+        add(&mut sum, &stopped(generation(10), false));
         assert_eq!((sum.emitted, sum.acked, sum.lost, sum.pending), (15, 11, 2, 2));
         assert_eq!((sum.counters["words"], sum.gauges.len()), (15, 1));
         assert_eq!(sum.execute, Some(v1::Spread { sizes: vec![3], counts: vec![15] }));
+    }
+
+    #[test]
+    fn the_end_of_a_shadows_round_loses_no_rows() {
+        let round = stopped(v1::ComponentStats { emitted: 9, pending: 9, ..v1::ComponentStats::default() }, true);
+        assert_eq!((round.acked, round.lost, round.pending), (9, 0, 0));
     }
 }
