@@ -56,8 +56,7 @@ pub struct Pipeline {
     pub(crate) revision: u32,
     /// Whether the results of its materialized views were left out, because its state is older than they.
     pub(crate) omits_results: bool,
-    /// Whether a source may evaluate its reader's expressions, which adds fields to its stream.
-    pub(crate) precomputes: bool,
+
     /// The remarks on each component's queries and expressions.
     pub(crate) notes: BTreeMap<String, Notes>,
     pub(crate) original: Original,

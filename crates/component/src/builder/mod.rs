@@ -15,7 +15,7 @@ use squall_types::setting::Setting;
 use squall_types::topology::settings::{KEEP_ACKS, NO_CHECKPOINTS, WATERMARK_TIMEOUT};
 use squall_types::topology::{
     Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
-    Topology,
+    StreamDecl, Topology,
 };
 use squall_types::{ComponentId, StreamId};
 
@@ -292,7 +292,13 @@ impl TopologyBuilder {
 /// Returns whether the code of `own` can run `other`.
 fn is_same_code(own: &Component, other: &Component) -> bool {
     let is_async = |it: &Component| matches!(it.execution, Execution::Async { .. });
-    (&own.id, own.kind, is_async(own), &own.streams) == (&other.id, other.kind, is_async(other), &other.streams)
+    let is_same_stream = |(own, other): (&StreamDecl, &StreamDecl)| {
+        (&own.id, own.direct) == (&other.id, other.direct) && own.fields.visible().eq(other.fields.visible())
+    };
+
+    (&own.id, own.kind, is_async(own)) == (&other.id, other.kind, is_async(other))
+        && own.streams.len() == other.streams.len()
+        && own.streams.iter().zip(&other.streams).all(is_same_stream)
 }
 
 macro_rules! component_settings {
@@ -542,6 +548,8 @@ impl TopologyBuilderExt for TopologyBuilder {
         // Masters of older releases do not forward state table declarations.
         for (own, other) in self.topology.components.iter_mut().zip(&mut topology.components) {
             other.keeps = std::mem::take(&mut own.keeps);
+            // Only the program knows the fields in which a source computes for its reader.
+            other.streams = std::mem::take(&mut own.streams);
         }
         self.topology = topology;
         self.build().map_err(|invalid| Misfit(invalid.to_string()))

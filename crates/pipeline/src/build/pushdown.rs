@@ -80,7 +80,7 @@ pub(super) fn only_reader<'p>(
 ) -> Option<(&'p Component, usize)> {
     // The runtime appends the arrival time to the decoder's row, and late rows would show the extra fields.
     let has_late_reader = !pipeline.readers(&format!("{}.late", source.id)).is_empty();
-    if !pipeline.precomputes || has_late_reader || pipeline.schema_of(source).arrival_time.is_some() {
+    if has_late_reader || pipeline.schema_of(source).arrival_time.is_some() {
         return None;
     }
 

@@ -257,7 +257,7 @@ impl Pipeline {
                     quotable,
                     revision,
                     omits_results: false,
-                    precomputes: true,
+
                     notes,
                     original: original.clone(),
                     file_warnings: std::mem::take(&mut remarks.warnings),

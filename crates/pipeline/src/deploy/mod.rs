@@ -140,7 +140,6 @@ impl Pipeline {
             tables: tables.iter().map(|(param, name, _)| (param.clone(), name.clone())).collect(),
             has_secrets: !secrets.is_empty(),
             sql_revision: self.revision,
-            precomputes: true,
         };
         // The description comes from the portable file, as the slot's code does, so that the two cannot differ.
         let paths = tables.iter().map(|(param, _, path)| (param.clone(), path.to_string_lossy().into_owned()));

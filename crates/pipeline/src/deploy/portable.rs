@@ -35,9 +35,6 @@ pub(super) struct Portable {
     /// The revision of SQL that has shaped the state. Releases before 0.4 recorded none.
     #[serde(default)]
     pub sql_revision: u32,
-    /// Whether sources evaluate their readers' expressions. Descriptions of earlier releases lack the fields for that.
-    #[serde(default)]
-    pub precomputes: bool,
 }
 
 impl Portable {
@@ -58,9 +55,7 @@ impl Portable {
     }
 
     pub fn parse(&self, params: &[(String, String)], readable: Readable) -> Result<Pipeline, InvalidFile> {
-        let pipeline =
-            Pipeline::parse_within("the submitted file", self.file.as_bytes(), params, readable, self.sql_revision)?;
-        Ok(Pipeline { precomputes: self.precomputes, ..pipeline })
+        Pipeline::parse_within("the submitted file", self.file.as_bytes(), params, readable, self.sql_revision)
     }
 }
 

@@ -42,7 +42,7 @@ proptest! {
 
         prop_assert_eq!(&values_of(vector), &expected);
         prop_assert_eq!(&values_of(&vector.map(&mut |value| Some(value.clone())).unwrap()), &expected);
-        prop_assert_eq!(Vec::from_iter(block.to_rows(3).0.into_iter().skip(1).step_by(3)), expected.clone());
+        prop_assert_eq!(&Vec::from_iter(block.to_rows(3).0.into_iter().skip(1).step_by(3)), &expected);
 
         let nulls = vector.nulls().map_or(vec![false; rows.len()], Cow::into_owned);
         prop_assert_eq!(nulls, Vec::from_iter(expected.iter().map(Value::is_null)));

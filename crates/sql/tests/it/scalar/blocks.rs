@@ -17,126 +17,45 @@ const COLUMNS: [(&str, DataType); 7] = [
     ("b", DataType::Bool),
 ];
 
-/// The forms of each type, starting with those that have no operand. A capital letter is an operand of that type.
-fn forms(kind: char) -> (usize, &'static [&'static str]) {
-    match kind {
+/// Returns the forms of a type, and how many of the first have no operand. A capital letter is an operand of that type.
+fn forms(kind: char) -> (usize, Vec<&'static str>) {
+    let (leaves, forms) = match kind {
         'I' => (
             5,
-            &[
-                "n",
-                "m",
-                "3",
-                "0",
-                "null::int",
-                "(I + I)",
-                "(I - I)",
-                "(I * I)",
-                "(I / I)",
-                "(I % I)",
-                "(- I)",
-                "abs(I)",
-                "length(S)",
-                "coalesce(I, I)",
-                "case when B then I else I end",
-                "case when B then 1 when B then 2 end",
-                "B::int",
-                "D::int",
-                "case I when I then I end",
-            ],
+            "n; m; 3; 0; null::int; (I + I); (I - I); (I * I); (I / I); (I % I); (- I); abs(I); length(S); \
+             coalesce(I, I); case when B then I else I end; case when B then 1 when B then 2 end; B::int; \
+             D::int; case I when I then I end",
         ),
         'F' => (
             2,
-            &[
-                "x",
-                "2.5::float",
-                "(F + F)",
-                "(F - I)",
-                "(F * F)",
-                "(F / F)",
-                "(F + D)",
-                "round(F)",
-                "floor(F)",
-                "I::float",
-                "case when B then F else I end",
-            ],
+            "x; 2.5::float; (F + F); (F - I); (F * F); (F / F); (F + D); round(F); floor(F); I::float; \
+             case when B then F else I end",
         ),
         'D' => (
             3,
-            &[
-                "d",
-                "0.05",
-                "1000000.001",
-                "(D + D)",
-                "(D - D)",
-                "(D * D)",
-                "(D * I)",
-                "(I - D)",
-                "(D / D)",
-                "(I * 1.1)",
-                "coalesce(D, I)",
-                "extract(hour from T)",
-                "round(D, 1)",
-            ],
+            "d; 0.05; 1000000.001; (D + D); (D - D); (D * D); (D * I); (I - D); (D / D); (I * 1.1); \
+             coalesce(D, I); extract(hour from T); round(D, 1)",
         ),
-        'S' => (
-            3,
-            &[
-                "s",
-                "'ab'",
-                "''",
-                "upper(S)",
-                "(S || S)",
-                "I::text",
-                "coalesce(S, S)",
-                "case when B then 'y' else 'z' end",
-            ],
-        ),
+        'S' => (3, "s; 'ab'; ''; upper(S); (S || S); I::text; coalesce(S, S); case when B then 'y' else 'z' end"),
         'T' => (
             2,
-            &[
-                "t",
-                "'2026-03-01'::timestamptz",
-                "(T + interval '1 day')",
-                "(T - interval '1 month')",
-                "date_trunc('hour', T)",
-            ],
+            "t; '2026-03-01'::timestamptz; (T + interval '1 day'); (T - interval '1 month'); \
+             date_trunc('hour', T)",
         ),
         _ => (
             3,
-            &[
-                "b",
-                "true",
-                "null::bool",
-                "(I < I)",
-                "(I = F)",
-                "(F >= F)",
-                "(F <> F)",
-                "(D > D)",
-                "(D <= I)",
-                "(S = S)",
-                "(S < S)",
-                "(T >= T)",
-                "(B = B)",
-                "(B and B)",
-                "(B or B)",
-                "(not B)",
-                "(I is null)",
-                "(S is not null)",
-                "(D between D and D)",
-                "(I not between I and I)",
-                "(I in (0, 3, null))",
-                "(S in ('ab', 'c'))",
-                "(S like '%b%')",
-                "(S like S)",
-                "(B is true)",
-            ],
+            "b; true; null::bool; (I < I); (I = F); (F >= F); (F <> F); (D > D); (D <= I); (S = S); (S < S); \
+             (T >= T); (B = B); (B and B); (B or B); (not B); (I is null); (S is not null); \
+             (D between D and D); (I not between I and I); (I in (0, 3, null)); (S in ('ab', 'c')); \
+             (S like '%b%'); (S like S); (B is true)",
         ),
-    }
+    };
+    (leaves, forms.split("; ").collect())
 }
 
 fn expression(random: &mut Random, kind: char, depth: usize) -> String {
     let (leaves, forms) = forms(kind);
-    let form = random.pick(if depth == 0 { &forms[..leaves] } else { forms });
+    let form = random.pick(if depth == 0 { &forms[..leaves] } else { &forms });
 
     let mut sql = String::new();
     for letter in form.chars() {
@@ -152,7 +71,9 @@ fn expression(random: &mut Random, kind: char, depth: usize) -> String {
 
 /// The usual values of a column, and then those at the limits of its type.
 fn values(data_type: DataType) -> [Vec<Value>; 2] {
-    let decimals = |texts: &[&str]| Vec::from_iter(texts.iter().map(|text| text.parse::<Decimal>().unwrap().into()));
+    let decimals = |texts: &[&str]| {
+        Vec::from_iter(texts.iter().map(|text| text.parse::<Decimal>().expect("it is a number").into()))
+    };
     let times = |all: &[i64]| Vec::from_iter(all.iter().map(|micros| Timestamp::from_micros(*micros).into()));
 
     match data_type {

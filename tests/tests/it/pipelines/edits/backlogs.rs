@@ -81,7 +81,7 @@ pub fn a_full_backlog_holds_the_sources_and_loses_nothing(cluster: &Whole, postg
     sell(&path, &[("a", 1)]);
     wait_for_value(cluster, query, 2);
 
-    sell(&path, &[("b", 1); 3_000]);
+    sell(&path, &vec![("b", 1); 3_000]);
     wait_for("the bound", || {
         let status = cluster.text(&["status"]);
         if status.contains("so the sources wait too") { Ok(()) } else { Err(status) }
