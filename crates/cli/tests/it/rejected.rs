@@ -122,6 +122,23 @@ fn a_query_takes_its_row_again_unless_that_lacks_a_field() {
 }
 
 #[test]
+fn a_resent_row_has_an_unused_field_that_the_source_has_checked() {
+    let file = |select: &str| {
+        let rest = format!(
+            "bolt.q.sql = 'SELECT {select} FROM pay'\nsink.out = {{ type = 'file', input = 'q', path = 'out.jsonl' }}"
+        );
+        pipeline("path = 'in.jsonl', fields = { id = 'int', amount = 'int' }", &rest)
+    };
+    let folder = Folder::with(&[("in.jsonl", &payments(1..3, "0")), ("p.toml", &file("10 / amount AS id"))]);
+    folder.run(RUN, 0);
+
+    folder.write("p.toml", &file("id"));
+    folder.run("rejected p --state state --resend", 0);
+    folder.run(RUN, 0);
+    assert_eq!((listing(&folder)["records"].as_u64(), written(&folder)), (Some(0), vec![1, 2]));
+}
+
+#[test]
 fn nothing_is_kept_of_records_that_are_read_or_skipped() {
     let read = copying("in.jsonl", "int", "sink.bad = { type = 'stdout', input = 'pay.rejected' }");
     let skipped = copying("in.jsonl", "int", "")

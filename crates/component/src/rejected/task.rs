@@ -84,10 +84,14 @@ impl TaskKeeper {
     pub fn input_row<'a>(&self, input: usize, fields: impl IntoIterator<Item = &'a str>, row: &[Value]) -> Content {
         // Precomputed values belong to the current query, and a bolt computes them itself if they are null.
         let visible = fields.into_iter().take_while(|name| *name != Fields::PRECOMPUTED);
-        let values = visible.zip(row).map(|(name, value)| (name.to_owned(), value.clone())).collect();
+        let values = Vec::from_iter(visible.zip(row).map(|(name, value)| (name.to_owned(), value.clone())));
+
+        // A source can decode an unused field in order to check it. The row then has that field.
+        let mut unused = self.resend.unused.clone();
+        unused.retain(|field| !values.iter().any(|(name, value)| name == field && !value.is_null()));
 
         let Ok(input) = u16::try_from(input) else { return Content::Derived };
-        Content::Row(InputRow { input, values, form: self.resend.form, unused: self.resend.unused.clone() })
+        Content::Row(InputRow { input, values, form: self.resend.form, unused })
     }
 
     /// Returns the index of the input that reads a stream.
