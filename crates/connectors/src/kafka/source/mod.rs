@@ -185,6 +185,7 @@ impl KafkaSourceOptions {
         let is_used = |column: usize| {
             pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
                 || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))
+                || pushdown.checked.contains(&column)
                 || pushdown.event_time == Some(column)
         };
         let extras = self.extras().zip(columns - self.extras().count()..);
