@@ -69,7 +69,7 @@ impl Node {
         !matches!(self, Self::Call(_, None) | Self::Test(_, None))
     }
 
-    /// Computes the value of each row in the column form. Returns `None` if there is none, or if it fails.
+    /// Computes the value of each row in the column form. Returns `None` if the node lacks that form, or if it fails.
     pub fn vector(&self, block: &Block) -> Option<Arc<Vector>> {
         match self {
             Self::Column(index) => block.columns().get(*index).cloned(),

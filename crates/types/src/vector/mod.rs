@@ -196,7 +196,7 @@ impl Vector {
 
     /// Returns `true` if the value of each row passes a test.
     pub fn all(&self, test: impl Fn(&Value) -> bool) -> bool {
-        if let (Data::Constant(value, _), None) = (&self.data, &self.mask) {
+        if let Some(value) = self.as_constant() {
             return test(value);
         }
 
