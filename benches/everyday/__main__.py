@@ -71,7 +71,7 @@ def pipeline(sql: str, files: dict[str, Path]) -> str:
     lines.append('sink.out = { type = "file", input = "result", path = "out.jsonl", format = "debezium-json" }')
     for _, name in TABLE.findall(sql):
         fields = ", ".join(f'{field} = "{kind}"' for field, kind in FIELDS[name].items())
-        # A lookup table cannot be a Parquet file.
+        # Release 0.5.0, as a baseline, cannot load a lookup table from Parquet.
         path = files[name] if name == "sales" else files[name].with_suffix(".csv")
         section = "source" if name == "sales" else "table"
         lines.append(f'{section}.{name} = {{ type = "file", path = {json.dumps(str(path))}, fields = {{ {fields} }} }}')

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Column, Value};
-use squall_formats::{DecodeOptions, read_all};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, Table, read_into};
 
 use crate::connector::{OptionError, TableConnector};
+use crate::file::option_error;
 
 /// A file counts as complete once it has not changed for this long.
 const QUIET: Duration = Duration::from_millis(500);
@@ -33,8 +34,13 @@ impl TableConnector for FileTableOptions {
     const TYPE: &'static str = "file";
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
-        let checked = self.decode.for_path(&self.path).check();
-        checked.map_err(|errors| errors.into_iter().map(|error| OptionError::new(error.key, error.message)).collect())
+        let options = self.decode.for_path(&self.path);
+        #[cfg(feature = "s3")]
+        if options.format == Some(squall_formats::Format::Parquet) {
+            return crate::object::check_decoding(&options);
+        }
+
+        options.check().map_err(|errors| errors.into_iter().map(option_error).collect())
     }
 
     fn local_path(&self) -> Option<&Path> {
@@ -42,9 +48,34 @@ impl TableConnector for FileTableOptions {
     }
 
     fn load(&self) -> Result<Vec<Vec<Value>>, String> {
-        let read = || read_all(&self.path, &self.decode.for_path(&self.path)).map_err(|error| error.to_string());
+        let read = || read_file(&self.path, &self.decode, &Pushdown::default(), usize::MAX);
         read_when_complete(&self.path, read, std::thread::sleep)
     }
+}
+
+/// Reads all rows of a file.
+///
+/// # Errors
+/// Returns the cause if the file cannot be read, a record is bad, or the rows take more than about `max_bytes`.
+pub fn read_file(
+    path: &Path,
+    options: &DecodeOptions,
+    pushdown: &Pushdown,
+    max_bytes: usize,
+) -> Result<Vec<Vec<Value>>, String> {
+    let options = options.for_path(path);
+    let mut table = Table::new(max_bytes);
+
+    #[cfg(feature = "s3")]
+    if options.format == Some(squall_formats::Format::Parquet) {
+        let decoder = Decoder::typed(&options, pushdown).map_err(|mut errors| errors.swap_remove(0).to_string())?;
+        crate::parquet::read_into(path, decoder, &mut table)?;
+        return Ok(table.rows);
+    }
+
+    let decoder = Decoder::new(&options, pushdown).map_err(|error| error.to_string())?;
+    read_into(path, decoder, &mut table).map_err(|error| error.to_string())?;
+    Ok(table.rows)
 }
 
 /// Returns the result of a `read` during and around which the file did not change.

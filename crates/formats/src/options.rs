@@ -366,8 +366,8 @@ pub(crate) fn delimiter(delimiter: Option<char>, format: Format) -> Result<Optio
 }
 
 pub(crate) fn no_parquet() -> FormatError {
-    let message = "Parquet cannot be used here; only `s3` and `file` sources, and sinks to S3 or a folder, support it, \
-                   in a build with the feature `s3`, such as that of `cargo install --locked --path crates/cli`";
+    let message = "Parquet cannot be used here; only `s3` and `file` sources, `file` tables, and sinks to S3 or a folder \
+                   support it, in a build with the feature `s3`, such as that of `cargo install --locked --path crates/cli`";
     FormatError::new("format", message)
 }
 

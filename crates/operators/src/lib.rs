@@ -58,6 +58,7 @@
 extern crate squall_component as squall;
 
 mod aggregate;
+mod allowance;
 mod builtin;
 mod call;
 mod changes;
@@ -91,6 +92,7 @@ mod results;
 mod setup;
 mod stored_result;
 mod table;
+mod table_index;
 mod top_n;
 mod topology;
 mod total;

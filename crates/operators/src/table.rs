@@ -6,12 +6,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
-use squall::{HealthReporter, Value};
+use squall::HealthReporter;
 use squall_sql::physical::{JoinRange, Lookup, Step, Transform};
 
-use crate::range::{Intervals, MIN_INDEXED_ROWS};
+use crate::table_index::Index;
 use crate::transform::Checked;
 use crate::{QueryOptions, Table};
 
@@ -20,63 +19,6 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// The wait before a table that has lost rows is loaded again, to tell whether it is still being filled.
 const CONFIRM: Duration = Duration::from_secs(10);
-
-/// A table's rows by join key. Rows with a null in the key match nothing and are left out.
-pub(crate) struct Index {
-    rows: HashMap<Box<[Value]>, Vec<Vec<Value>>>,
-    range: Option<JoinRange>,
-    /// The positions of each large key's rows by their intervals, if the join has a range.
-    intervals: HashMap<Box<[Value]>, Intervals<usize>>,
-}
-
-impl Index {
-    fn new(rows: HashMap<Box<[Value]>, Vec<Vec<Value>>>, range: Option<JoinRange>) -> Self {
-        let mut intervals = HashMap::new();
-
-        if let Some(range) = &range {
-            for (key, rows) in rows.iter().filter(|(_, rows)| rows.len() >= MIN_INDEXED_ROWS) {
-                let positions = intervals.entry(key.clone()).or_insert_with(Intervals::new);
-                for (position, row) in rows.iter().enumerate() {
-                    if let Some(interval) = range.interval(false, row) {
-                        positions.insert(interval, position);
-                    }
-                }
-            }
-        }
-
-        Self { rows, range, intervals }
-    }
-
-    /// Returns all rows with a key, in the order of the table.
-    #[inline]
-    pub fn rows_of(&self, key: &[Value]) -> &[Vec<Value>] {
-        self.rows.get(key).map_or(&[], Vec::as_slice)
-    }
-
-    /// Returns the rows that may match a stream's row with this key, in the order of the table.
-    #[inline]
-    pub fn candidates<'a>(&'a self, key: &[Value], row: &[Value]) -> impl Iterator<Item = &'a Vec<Value>> + use<'a> {
-        let rows = self.rows_of(key);
-        let found = self.search(key, row);
-        let scanned = if found.is_some() { &[] } else { rows };
-
-        scanned.iter().chain(found.into_iter().flatten().map(move |position| &rows[*position]))
-    }
-
-    /// Returns the positions of the candidates, or `None` if all rows of the key are candidates.
-    fn search(&self, key: &[Value], row: &[Value]) -> Option<Vec<&usize>> {
-        let range = self.range.as_ref()?;
-        let positions = self.intervals.get(key)?;
-
-        let mut found = range.interval(true, row).map_or_default(|it| positions.overlapping(&it));
-        found.sort_unstable();
-        Some(found)
-    }
-}
-
-fn count_rows(index: &Index) -> usize {
-    index.rows.values().map(Vec::len).sum()
-}
 
 /// Returns `true` if a load of `rows` rows may have caught the table while it is being rewritten.
 ///
@@ -96,22 +38,7 @@ struct Loader {
 impl Loader {
     fn load(&self) -> Checked<Arc<Index>> {
         let rows = catch_unwind(AssertUnwindSafe(|| (self.table.load)())).map_err(|_| "the loader panicked")??;
-        let mut index = HashMap::new();
-        for (number, row) in (1_u64..).zip(rows) {
-            if row.len() != self.lookup.width {
-                return Err(format!(
-                    "row {number} has {} values, but the table has {} columns",
-                    row.len(),
-                    self.lookup.width
-                ));
-            }
-            let key = self.lookup.table_keys.iter().map(|item| item.eval(&row)).collect::<Checked<Box<[Value]>>>();
-            let key = key.map_err(|reason| format!("row {number}: {reason}"))?;
-            if !key.iter().any(Value::is_null) {
-                index.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(row);
-            }
-        }
-        Ok(Arc::new(Index::new(index, self.range.clone())))
+        Index::new(rows, &self.lookup, self.range.clone()).map(Arc::new)
     }
 
     /// Sends the first result, then refreshes the table until its last reader is dropped.
@@ -133,8 +60,8 @@ impl Loader {
             let Some(loaded) = loaded.upgrade() else { return };
             let (current, previous) = (Arc::clone(&loaded.index.lock()), unconfirmed.take());
             match result {
-                Ok(index) if may_be_partial(count_rows(&index), count_rows(&current), previous) => {
-                    (unconfirmed, wait) = (Some(count_rows(&index)), CONFIRM);
+                Ok(index) if may_be_partial(index.rows(), current.rows(), previous) => {
+                    (unconfirmed, wait) = (Some(index.rows()), CONFIRM);
                 }
                 Ok(index) => {
                     let previous = std::mem::replace(&mut *loaded.index.lock(), index);

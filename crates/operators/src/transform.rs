@@ -9,7 +9,8 @@ use squall_sql::physical::{
 };
 
 use crate::setup::Setup;
-use crate::table::{Index, SharedTable, TableReader};
+use crate::table::{SharedTable, TableReader};
+use crate::table_index::Index;
 use crate::values::append;
 
 /// The most bytes that the output rows of one input row may hold. A value that they share counts for each of them,

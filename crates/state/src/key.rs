@@ -371,7 +371,7 @@ impl SortKey {
 
     /// Returns a reader of the parts.
     pub fn reader(&self) -> SortKeyReader<'_> {
-        SortKeyReader { bytes: &self.0, mask: 0 }
+        SortKeyReader::new(&self.0)
     }
 }
 
@@ -399,6 +399,11 @@ pub struct SortKeyReader<'a> {
 }
 
 impl<'a> SortKeyReader<'a> {
+    /// Creates a reader for the bytes of a sort key.
+    pub fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, mask: 0 }
+    }
+
     /// Reads an integer.
     pub fn int(&mut self) -> Option<i64> {
         self.word().map(|word| (word ^ SIGN) as i64)

@@ -14,6 +14,7 @@ pub(super) fn with_nulls(present: &Vector, levels: &[i16]) -> Vector {
         Data::Floats(items) => Data::Floats(spread(items, levels, &0.0)),
         Data::Timestamps(items) => Data::Timestamps(spread(items, levels, &Timestamp::from_micros(0))),
         Data::Decimals { digits, scale } => Data::Decimals { digits: spread(digits, levels, &0), scale: *scale },
+        Data::Texts(texts) => Data::Texts(texts.spread(levels.iter().map(|level| *level != 0))),
         Data::Dictionary { entries, indexes } => {
             let indexes = spread(indexes, levels, &(entries.len() as u32 - 1));
             return Vector::new(Data::Dictionary { entries: Arc::clone(entries), indexes });

@@ -2,16 +2,18 @@
 
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use squall::{RecordBatch, Value};
-use squall_formats::{Decoder, typed_value};
+use squall_formats::{Decoder, Output, Table, typed_value};
 use squall_types::vector::{Block, Vector};
 
 use super::nulls::coalesce;
+use super::statistics::GroupFilter;
 use super::types::{self, Place, column_type};
 use super::values::{self, Values};
 
@@ -28,6 +30,8 @@ pub(crate) struct Columns {
     start: u64,
     /// The values of each field.
     fields: Block,
+    /// Whether the filter drops all rows. Their values were then not read.
+    is_dropped: bool,
     /// An estimate of the memory that the job and its result hold.
     pub bytes: usize,
 }
@@ -35,21 +39,43 @@ pub(crate) struct Columns {
 impl Columns {
     /// Converts the rows. Rejected ones have the position `NAME:ROW`, counted from 1.
     pub(crate) fn decode(self, decoder: &mut Decoder) -> RecordBatch {
+        if self.is_dropped {
+            let mut batch = RecordBatch::new(decoder.width());
+            (0..self.fields.rows()).for_each(|_| batch.skip(None));
+            return batch;
+        }
         if let Some(block) = decoder.typed_block(&self.fields) {
             return decoder.batch_of(&block);
         }
 
         let mut batch = decoder.batch(self.fields.rows(), 0);
+        self.decode_rows(decoder, &mut batch);
+        batch.finish()
+    }
+
+    fn decode_rows(&self, decoder: &mut Decoder, out: &mut impl Output) {
         let mut row = Vec::new();
         for index in 0..self.fields.rows() {
             row.clear();
             row.extend(self.fields.columns().iter().map(|column| typed_value(column, index)));
 
             let position = || format!("{}:{}", self.name, self.start + index as u64 + 1);
-            decoder.typed_row(|field| &row[field], position, &mut batch);
+            decoder.typed_row(|field| &row[field], position, out);
         }
-        batch.finish()
     }
+}
+
+/// Adds the rows of a file to a table.
+pub(crate) fn read_into(path: &Path, mut decoder: Decoder, table: &mut Table) -> Result<(), String> {
+    let name = path.display().to_string();
+    let file = File::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+
+    let mut reader = ParquetReader::new(file, &name, &decoder, 0)?;
+    while let Some(columns) = reader.next()? {
+        columns.decode_rows(&mut decoder, table);
+        table.check(&name).map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 /// Reads the columns that a decoder uses.
@@ -59,8 +85,9 @@ pub(crate) struct ParquetReader {
     decoder: Decoder,
     /// The alternative columns of each field.
     selected: Vec<Vec<Place>>,
-    /// The readers of those columns in the current row group.
-    readers: Vec<Vec<Values>>,
+    filter: Option<GroupFilter>,
+    /// The readers of those columns in the current row group, unless the filter drops all its rows.
+    readers: Option<Vec<Vec<Values>>>,
     /// The fields that come from the path of the file.
     folders: Vec<(usize, Value)>,
     next_group: usize,
@@ -114,13 +141,14 @@ impl ParquetReader {
         }
 
         let folders = decoder.folder_values(name).map_err(|reason| format!("cannot read {name}: {reason}"))?;
-        let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());
+        let filter = GroupFilter::new(decoder, file.metadata().file_metadata().schema_descr(), &selected);
         Ok(Self {
             file,
-            name,
-            decoder,
+            name: name.into(),
+            decoder: decoder.clone(),
             selected,
-            readers,
+            filter,
+            readers: None,
             folders,
             next_group: 0,
             group_end: 0,
@@ -145,7 +173,8 @@ impl ParquetReader {
         guarded(&self.name.clone(), || {
             while self.enter_group()? {
                 let end = if self.row < self.from { self.from } else { self.group_end };
-                let columns = self.read((end - self.row).min(self.batch_rows as u64) as usize)?;
+                let most = if self.readers.is_some() { self.batch_rows } else { MAX_ROWS };
+                let columns = self.read((end - self.row).min(most as u64) as usize)?;
                 if columns.start >= self.from {
                     return Ok(Some(columns));
                 }
@@ -165,15 +194,23 @@ impl ParquetReader {
             self.group_end = self.row.saturating_add(u64::try_from(group.metadata().num_rows())?);
             let open =
                 |places: &Vec<Place>| places.iter().map(|it| values::open(&*group, it.column, &it.keys)).collect();
-            self.readers = self.selected.iter().map(open).collect::<Result<_>>()?;
+            let is_needed = self.filter.as_ref().is_none_or(|filter| filter.may_pass(group.metadata()));
+            self.readers = is_needed.then(|| self.selected.iter().map(open).collect::<Result<_>>()).transpose()?;
         }
         Ok(true)
     }
 
     fn read(&mut self, rows: usize) -> Result<Columns> {
-        let mut fields = Block::new(rows, self.readers.len());
+        let start = self.row;
+        let mut fields = Block::new(rows, self.selected.len());
+        let Some(readers) = &mut self.readers else {
+            self.row += rows as u64;
+            let bytes = rows * size_of::<Value>();
+            return Ok(Columns { name: self.name.clone(), start, fields, is_dropped: true, bytes });
+        };
+
         let schema = self.file.metadata().file_metadata().schema().get_fields();
-        for (index, (alternatives, columns)) in self.readers.iter_mut().zip(&self.selected).enumerate() {
+        for (index, (alternatives, columns)) in readers.iter_mut().zip(&self.selected).enumerate() {
             for (number, (reader, place)) in alternatives.iter_mut().zip(columns).enumerate() {
                 let mut values = reader(rows)?;
                 if values.rows() != rows {
@@ -194,8 +231,7 @@ impl ParquetReader {
 
         let bytes = fields.bytes() + rows * self.decoder.width() * size_of::<Value>();
         self.batch_rows = (BATCH_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS.min(self.batch_rows * 4));
-        let start = self.row;
         self.row += rows as u64;
-        Ok(Columns { name: self.name.clone(), start, fields, bytes })
+        Ok(Columns { name: self.name.clone(), start, fields, is_dropped: false, bytes })
     }
 }

@@ -1,6 +1,7 @@
 //! Reads files that the library writes with different page layouts.
 
 use std::io::Write as _;
+use std::sync::Arc;
 
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::file::properties::{WriterProperties, WriterVersion};
@@ -10,7 +11,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
 use squall::{RecordBatch, Timestamp, Value};
-use squall_formats::{Decoder, Pushdown};
+use squall_formats::{Decoder, Pushdown, RangeFilter};
 
 use super::ParquetReader;
 
@@ -71,7 +72,16 @@ fn options() -> serde_json::Value {
 }
 
 fn read_with(content: &[u8], from: usize, options: serde_json::Value) -> Result<RecordBatch, String> {
-    let mut decoder = Decoder::typed(&serde_json::from_value(options).unwrap(), &Pushdown::default()).unwrap();
+    read_for(content, from, options, &Pushdown::default())
+}
+
+fn read_for(
+    content: &[u8],
+    from: usize,
+    options: serde_json::Value,
+    pushdown: &Pushdown,
+) -> Result<RecordBatch, String> {
+    let mut decoder = Decoder::typed(&serde_json::from_value(options).unwrap(), pushdown).unwrap();
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(content).unwrap();
     let mut reader = ParquetReader::new(file, "f", &decoder, from as u64)?;
@@ -80,6 +90,7 @@ fn read_with(content: &[u8], from: usize, options: serde_json::Value) -> Result<
         let part = columns.decode(&mut decoder);
         part.rows().for_each(|row| batch.push(row.to_vec()));
         part.rejected().iter().for_each(|bad| batch.reject(&bad.record, bad.position.clone(), bad.reason.clone()));
+        (part.len() + part.rejected().len()..part.records()).for_each(|_| batch.skip(None));
     }
     Ok(batch)
 }
@@ -162,4 +173,30 @@ fn a_missing_column_is_an_error_unless_its_field_is_optional() {
 
     let batch = read(json!({ "type": "int", "required": false })).unwrap();
     assert_eq!(Vec::from_iter(batch.rows()), [[Value::Int(-1), Value::Null]]);
+}
+
+#[test]
+fn a_row_group_outside_the_filter_is_skipped_unless_a_field_could_reject_its_rows() {
+    let mut rows = Vec::from_iter((1..=900).map(Some));
+    rows[899] = None;
+    let content = write(&rows, WriterProperties::default());
+
+    // Each group has 300 rows, and only the second lacks both nulls and these values.
+    let first = [Value::Int(-300), Value::Int(-1)];
+    let times = [1_000, 300_000].map(|micros| Value::Timestamp(Timestamp::from_micros(micros)));
+    let ranges: RangeFilter = Arc::new(move |extremes| {
+        extremes[2].is_none() || (extremes[2].as_ref() == Some(&first) && extremes[4].as_ref() == Some(&times))
+    });
+    let pushdown = Pushdown { ranges: Some(ranges), ..Pushdown::default() };
+
+    let batch = read_for(&content, 100, options(), &pushdown).unwrap();
+    assert_eq!(batch.records(), 800);
+    assert_eq!(
+        Vec::from_iter(batch.rows()),
+        Vec::from_iter([&rows[100..300], &rows[600..]].concat().into_iter().map(expected))
+    );
+
+    let mut converting = options();
+    converting["fields"]["d"] = json!("text");
+    assert_eq!(read_for(&content, 0, converting, &pushdown).unwrap().len(), 900);
 }

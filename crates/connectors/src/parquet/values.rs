@@ -12,12 +12,12 @@ use parquet::record::reader::TreeBuilder;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 use squall::{Str, Timestamp, Value};
 use squall_types::MAX_DEPTH;
-use squall_types::vector::{DIGITS_LIMIT, Data, MAX_SCALE, Vector};
+use squall_types::vector::{DIGITS_LIMIT, Data, MAX_SCALE, Texts, Vector};
 
 use super::dictionary::{self, Dictionary};
 use super::nulls::with_nulls;
 
-const MICROS_PER_DAY: i64 = 86_400_000_000;
+pub(super) const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Returns the values of the next rows, up to the given number.
 pub(super) type Values = Box<dyn FnMut(usize) -> Result<Vector>>;
@@ -151,7 +151,10 @@ fn read_text(mut reader: ColumnReaderImpl<ByteArrayType>, dictionary: Option<Dic
             dictionary = None;
             reader.skip_records(rows_read)?;
         }
-        read_batch(&mut reader, count, |arrays| Ok(Vector::new(Data::Values(arrays.iter().map(text).collect()))))
+        read_batch(&mut reader, count, |arrays| {
+            let texts = Texts::new(arrays.iter().map(ByteArray::data));
+            Ok(Vector::new(texts.map_or_else(|| Data::Values(arrays.iter().map(text).collect()), Data::Texts)))
+        })
     })
 }
 
@@ -169,7 +172,7 @@ fn nested(group: &dyn RowGroupReader, root: TypePtr, keys: Vec<String>) -> Resul
     }))
 }
 
-fn timestamp(count: i64, micros_per_unit: i64) -> Value {
+pub(super) fn timestamp(count: i64, micros_per_unit: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(count.saturating_mul(micros_per_unit)))
 }
 
@@ -179,7 +182,7 @@ fn timestamps(counts: Vec<i64>, micros_per_unit: i64) -> Vector {
 }
 
 /// Converts an `INT64` that the library has left as a number. It does not know nanoseconds.
-fn int64(number: i64, column: &Type) -> Value {
+pub(super) fn int64(number: i64, column: &Type) -> Value {
     match column.get_basic_info().logical_type_ref() {
         Some(LogicalType::Timestamp(kind)) => match kind.unit {
             TimeUnit::MILLIS => timestamp(number, 1_000),

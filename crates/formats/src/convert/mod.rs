@@ -80,6 +80,11 @@ pub(crate) struct Converter {
 }
 
 impl Converter {
+    /// Returns `true` if no option changes the way in which a value is read.
+    pub fn is_plain(&self) -> bool {
+        self.null_values.is_empty() && self.format.is_none() && self.decimal.is_none()
+    }
+
     pub fn new(data_type: DataType) -> Self {
         Self {
             data_type,

@@ -55,6 +55,9 @@ pub(crate) const KEPT_PREFIX: usize = 1024;
 /// A predicate over a row. It may read only the columns that are listed with it.
 pub type Filter = Arc<dyn Fn(&[Value]) -> bool + Send + Sync>;
 
+/// Returns `false` if the filter drops all of some rows, given the least and greatest value of the fields without nulls.
+pub type RangeFilter = Arc<dyn Fn(&[Option<[Value; 2]>]) -> bool + Send + Sync>;
+
 /// Information from downstream components that lets a decoder skip work.
 #[derive(Clone, Default)]
 pub struct Pushdown {
@@ -62,6 +65,8 @@ pub struct Pushdown {
     pub used: Option<BTreeSet<usize>>,
     /// The columns that a predicate reads, and the predicate. Rows for which it returns `false` are dropped.
     pub filter: Option<(Vec<usize>, Filter)>,
+    /// The filter's form for the statistics of a typed file. The rows that it drops do not advance event time.
+    pub ranges: Option<RangeFilter>,
     /// The event time column. It is also decoded for dropped rows, because they advance the watermark.
     pub event_time: Option<usize>,
     /// The columns whose invalid values reject a record, even if they are not used or the filter drops it.
@@ -82,6 +87,7 @@ impl fmt::Debug for Pushdown {
         f.debug_struct("Pushdown")
             .field("used", &self.used)
             .field("filter", &self.filter.as_ref().map(|(columns, _)| columns))
+            .field("ranges", &self.ranges.is_some())
             .field("event_time", &self.event_time)
             .field("checked", &self.checked)
             .field("precompute", &self.precompute)

@@ -15,7 +15,7 @@ use super::inspect::Inspection;
 use super::json::{self, Node};
 use super::local_time::LocalTimes;
 use super::presence::Presence;
-use super::{Filter, Pushdown};
+use super::{Filter, Pushdown, RangeFilter};
 use crate::convert::number::Places;
 use crate::convert::{Converter, time};
 use crate::dialect::{Dialect, Quoting};
@@ -83,6 +83,7 @@ pub(crate) struct Plan {
     /// The text fields that may not be converted. Their JSON type is checked anyway, because that is cheap.
     pub(super) skipped_text: Vec<usize>,
     pub(super) filter: Option<Filter>,
+    pub(super) ranges: Option<RangeFilter>,
     /// The columns that the filter reads, and the event time.
     pub(super) tested: Vec<usize>,
     /// The fields that are converted only to find invalid values.
@@ -199,6 +200,7 @@ impl Plan {
             late,
             folders,
             filter: pushdown.filter.as_ref().map(|(_, filter)| filter.clone()),
+            ranges: pushdown.ranges.clone(),
             only_checked: pushdown.checked.iter().copied().filter(|field| !usage.is_read(*field)).collect(),
             tested: usage.tested,
             precompute: pushdown.precompute.clone(),

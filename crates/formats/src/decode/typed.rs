@@ -5,7 +5,9 @@ use squall_types::Message;
 
 use super::csv::Header;
 use super::direct::set;
-use super::{Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit, emit_in_place, field_error, names_in};
+use super::{
+    Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, RangeFilter, emit, emit_in_place, field_error, names_in,
+};
 use crate::convert::{Converter, time};
 use crate::schema::{Payload, Selection, Tree};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
@@ -58,6 +60,17 @@ impl Decoder {
     /// Returns `true` if a column of this type need not be read for a field, because it is unused and cannot be invalid.
     pub fn skips_column(&self, field: usize, column_type: DataType) -> bool {
         self.plan.only_checked.contains(&field) && self.plan.converters[field].data_type == column_type
+    }
+
+    /// Returns `true` if a field gets the values of a column of this type as they are, and accepts them all.
+    pub fn keeps_column(&self, field: usize, column_type: DataType) -> bool {
+        let converter = &self.plan.converters[field];
+        converter.data_type == column_type && converter.is_plain() && !converter.required
+    }
+
+    /// Returns the filter for the statistics of a group of rows, if there is one.
+    pub fn ranges(&self) -> Option<&RangeFilter> {
+        self.plan.ranges.as_ref()
     }
 
     /// Returns `true` if the times of a field that have no zone are not in UTC.

@@ -51,12 +51,15 @@ pub fn typed_value(vector: &Vector, row: usize) -> Value {
 /// Returns `false` if no row can have more than `limit` bytes.
 fn may_exceed(block: &Block, limit: usize) -> bool {
     let share = limit / block.columns().len().max(1);
-    !block.columns().iter().all(|vector| vector.all_untyped(|value| value.payload_bytes() <= share))
+    block.columns().iter().any(|vector| match vector.data() {
+        Data::Texts(texts) => texts.max_len() > share,
+        _ => !vector.all_untyped(|value| value.payload_bytes() <= share),
+    })
 }
 
 /// Returns `true` if a conversion would keep every value.
 fn fits(vector: &Vector, converter: &Converter) -> bool {
-    let is_plain = converter.null_values.is_empty() && converter.format.is_none() && converter.decimal.is_none();
+    let is_plain = converter.is_plain();
 
     match (vector.data(), converter.data_type) {
         (Data::Decimals { .. }, DataType::Numeric | DataType::Float) => is_plain,
@@ -72,6 +75,7 @@ fn fits(vector: &Vector, converter: &Converter) -> bool {
         (Data::Bools(_), _) => has_type(&Value::Bool(false), converter),
         (Data::Ints(_), _) => has_type(&Value::Int(0), converter),
         (Data::Floats(_), _) => has_type(&Value::Float(0.0), converter),
+        (Data::Texts(_), _) => has_type(&Value::Str(Str::default()), converter),
         (Data::Timestamps(_), data_type) => data_type == DataType::Timestamp,
         _ => vector.all(|value| has_type(value, converter)),
     }

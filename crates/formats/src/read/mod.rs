@@ -9,12 +9,11 @@ mod wrapper;
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
 use std::sync::Arc;
 
 use jiter::Jiter;
 use serde::{Deserialize, Serialize};
-use squall::{Timestamp, Value};
+use squall::Value;
 use squall_types::strip_bom_bytes;
 
 use self::buffer::Buffer;
@@ -25,7 +24,7 @@ use crate::decode::coverage::Coverage;
 use crate::decode::csv::Header;
 use crate::decode::local_time::Recent;
 use crate::decode::plan::Plan;
-use crate::{DecodeOptions, Decoder, Format, Output, Pushdown, ReadError};
+use crate::{Decoder, Format, ReadError};
 
 const MAX_RECORDS: usize = 4096;
 /// A chunk ends once its `json` fields will take this much memory.
@@ -378,39 +377,4 @@ impl Reader {
             coverage: self.coverage.clone().map(|coverage| (coverage, self.chunks)),
         })
     }
-}
-
-/// Reads all rows of a file into memory.
-///
-/// # Errors
-/// Fails if the options are invalid, the file cannot be read, or any record is bad.
-pub fn read_all(path: &Path, options: &DecodeOptions) -> Result<Vec<Vec<Value>>, ReadError> {
-    #[derive(Default)]
-    struct Table(Vec<Vec<Value>>, Option<ReadError>);
-
-    impl Output for Table {
-        fn row(&mut self, values: impl Iterator<Item = Value>) {
-            self.0.push(values.collect());
-        }
-
-        fn skipped(&mut self, _: Option<Timestamp>) {}
-
-        fn rejected(&mut self, _: &[u8], position: String, reason: squall_types::Message) {
-            self.1.get_or_insert(ReadError::Content { position, reason: reason.into_text() });
-        }
-    }
-
-    let mut decoder = Decoder::new(&options.for_path(path), &Pushdown::default())?;
-    let name = path.display().to_string();
-    let file = File::open(path).map_err(|error| ReadError::Io { name: name.clone(), error })?;
-    let (mut reader, mut table) = (Reader::new(file, &name, &decoder), Table::default());
-    while let Step::Chunk(chunk) = reader.next(false)? {
-        decoder.chunk(&chunk, &mut table);
-        if let Some(error) = table.1 {
-            return Err(error);
-        }
-    }
-    decoder.input_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    decoder.warnings().iter().for_each(|warning| tracing::warn!("{name}: {warning}"));
-    Ok(table.0)
 }

@@ -71,7 +71,7 @@ pub(super) struct Combiner {
     first_arguments: Vec<Value>,
     /// The calls of `count`.
     counted: Vec<usize>,
-    /// For each group, its number of rows and then the result of each of those calls.
+    /// For each group, its number of rows and then the number of null arguments of each of those calls.
     counts: Vec<i64>,
     distinct: DistinctValues,
     /// The remaining calls, and their states for each group.
@@ -150,7 +150,7 @@ impl Combiner {
         let counts = &mut self.counts[group * width..][..width];
         counts[0] += 1;
         for (count, column) in counts[1..].iter_mut().zip(&self.counted) {
-            *count += i64::from(!row.get(*column).is_null());
+            *count += i64::from(row.get(*column).is_null());
         }
 
         for (state, (column, _)) in self.states[group * self.others.len()..].iter_mut().zip(&self.others) {
@@ -171,22 +171,16 @@ impl Combiner {
         let mut known = self.keys.len();
         let groups = self.keys.numbers(&columns[..self.key_width]);
         for (row, group) in groups.iter().enumerate() {
+            if known == self.keys.len() {
+                break;
+            }
             if *group as usize == known {
                 let arguments = &columns[self.key_width..][..self.calls];
-                self.add_group(arguments.iter().map(|values| values.get(row).into_owned()));
+                self.add_group(arguments.iter().map(|values| Value::clone(&values.get(row))));
                 known += 1;
             }
         }
-        self.rows += block.rows();
-
-        let width = 1 + self.counted.len();
-        let counted = self.counted.iter().map(|column| columns[*column].nulls());
-        for (position, nulls) in [None].into_iter().chain(counted).enumerate() {
-            let counts = &mut self.counts[position..];
-            for (row, group) in groups.iter().enumerate() {
-                counts[*group as usize * width] += i64::from(!nulls.as_ref().is_some_and(|nulls| nulls[row]));
-            }
-        }
+        self.count_block(&groups, block);
 
         for (position, (column, aggregate)) in self.others.iter().enumerate() {
             let states = Strided { states: &mut self.states[position..], stride: self.others.len(), groups: &groups };
@@ -195,6 +189,25 @@ impl Combiner {
 
         self.distinct.add_block(&groups, block);
         true
+    }
+
+    fn count_block(&mut self, groups: &[u32], block: &Block) {
+        let width = 1 + self.counted.len();
+        self.rows += block.rows();
+        if self.keys.len() == 1 {
+            self.counts[0] += block.rows() as i64;
+        } else {
+            for group in groups {
+                self.counts[*group as usize * width] += 1;
+            }
+        }
+
+        for (position, column) in (1..).zip(&self.counted) {
+            let Some(nulls) = block.columns()[*column].nulls() else { continue };
+            for (group, is_null) in groups.iter().zip(nulls.iter()) {
+                self.counts[*group as usize * width + position] += i64::from(*is_null);
+            }
+        }
     }
 
     fn add_group(&mut self, arguments: impl Iterator<Item = Value>) {
@@ -232,7 +245,7 @@ impl Combiner {
             }
             if rows > 1 {
                 for (column, count) in self.counted.iter().zip(&counts[1..]) {
-                    row[*column] = Value::Int(*count);
+                    row[*column] = Value::Int(rows - count);
                 }
                 distinct.write(group, &mut row);
             }

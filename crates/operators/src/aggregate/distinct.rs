@@ -140,6 +140,10 @@ impl DistinctValues {
     /// Adds the values of each row of a block to its group.
     pub fn add_block(&mut self, groups: &[u32], block: &Block) {
         let families = self.families.len();
+        if families == 0 {
+            return;
+        }
+
         let lists = groups.iter().max().map_or(0, |last| (*last as usize + 1) * families);
         self.lengths.resize(self.lengths.len().max(lists), 0);
 

@@ -9,6 +9,7 @@ mod changed;
 mod combiner;
 mod conversion;
 mod distinct;
+mod final_groups;
 mod group;
 mod inspect;
 mod pages;
@@ -29,12 +30,14 @@ use squall_sql::physical::{Emit, GroupAggregate};
 
 use self::arguments::Arguments;
 pub(crate) use self::conversion::ConvertingAggregate;
+use self::final_groups::FinalGroups;
 use self::group::{Changes, Group, Shape, Stores};
 pub(crate) use self::inspect::{describe_result, group_json};
 use self::pages::{DistinctPages, Page};
 use self::partial::has_row_readers;
 pub(crate) use self::partial::{Partial, PartialBolt};
 use self::results::Results;
+use crate::allowance::Added;
 use crate::builtin::Builtin;
 use crate::changes::{Batch, CHANGES, Output, with_weight};
 use crate::decoder::{Decoder, decode};
@@ -54,6 +57,8 @@ struct AggregateBolt {
     emit: Emit,
     ttl: Option<Duration>,
     groups: ValueState<Group>,
+    /// Set if groups can wait in memory for the end of input.
+    final_groups: Option<FinalGroups>,
     stores: Stores,
     /// The number of groups that never expire.
     lasting: Counts,
@@ -178,9 +183,7 @@ impl AggregateBolt {
 
         let group = Group::new(&self.shape);
         if self.emit != Emit::AtEnd {
-            self.results.begin(&GLOBAL_KEY, out);
-            self.results.change.new.compute(&self.shape, &GLOBAL_KEY, &group);
-            self.results.finish(&GLOBAL_KEY, out);
+            self.results.emit_new(&self.shape, &GLOBAL_KEY, &group, out);
         }
         if self.emit != Emit::EachCheckpoint {
             self.ends.set(out, &GLOBAL_KEY, Timestamp::MAX)?;
@@ -227,13 +230,20 @@ impl AggregateBolt {
 
     /// Emits a result that has waited for the end of input.
     fn end(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        if let Some(groups) = &mut self.final_groups
+            && let Some(due) = groups.due(key)
+        {
+            for number in due {
+                let (key, group) = groups.take(number);
+                self.results.emit_new(&self.shape, key, &group, out);
+            }
+            return Ok(());
+        }
         let Some(group) = self.take(key, out)? else { return Ok(()) };
 
         match self.emit {
             Emit::AtEnd => {
-                self.results.begin(key, out);
-                self.results.change.new.compute(&self.shape, key, &group);
-                self.results.finish(key, out);
+                self.results.emit_new(&self.shape, key, &group, out);
                 return Ok(());
             }
             // No row has caused an upsert of the group that exists without any.
@@ -280,6 +290,7 @@ impl Builtin for AggregateBolt {
         // Readers get changes only at barriers.
         let can_wait = emit != Emit::EachRow && !node.output.is_append();
         context.hints().spacing = can_wait.then_some(FlushSpacing::WhileIdle);
+        let is_final = emit == Emit::AtEnd && !context.has_checkpoints() && setup.ttl.is_none();
 
         Ok(Self {
             keys: node.keys,
@@ -287,6 +298,7 @@ impl Builtin for AggregateBolt {
             // A removal could arrive for a row that was forgotten.
             ttl: setup.ttl.filter(|_| !shape.has_removals),
             groups: context.value_state("aggregates")?.compact(),
+            final_groups: (is_final && FinalGroups::can_hold(&shape)).then(FinalGroups::default),
             stores: Stores {
                 arguments: Arguments::open(context)?,
                 pages: DistinctPages::open(context, shape.aggregates.len())?,
@@ -314,6 +326,13 @@ impl Builtin for AggregateBolt {
 
         if self.emit == Emit::EachRow {
             return self.update(key, std::iter::once((arguments, weight)), out);
+        }
+        if let Some(groups) = &mut self.final_groups {
+            match groups.add(&self.shape, key, (arguments, weight), out)? {
+                Added::Held => return Ok(()),
+                Added::NeedsTimer => return Ok(self.ends.set(out, key, Timestamp::MAX)?),
+                Added::NoRoom => {}
+            }
         }
         if self.batch.add(out.key_group(), key, arguments, weight) { self.process_batch(out) } else { Ok(()) }
     }

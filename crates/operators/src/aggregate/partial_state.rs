@@ -23,6 +23,8 @@ pub(super) enum State {
     Decimals(DecimalTerms),
     /// The arguments in their order. See [`Aggregate::combines_as_list`].
     Arguments(Vec<Value>),
+    /// The same for a variance, as the bytes of floats.
+    Numbers(Vec<u8>),
 }
 
 /// The exact sum of `count` decimals is that of `digits` at `scale`, and `rest`.
@@ -90,6 +92,8 @@ impl State {
             Self::Floats { count: 0, high: 0.0, low: 0.0, rest: Vec::new() }
         } else if aggregate.sums_decimals() {
             Self::Decimals(DecimalTerms::default())
+        } else if aggregate.is_variance() {
+            Self::Numbers(Vec::new())
         } else if aggregate.combines_as_list() {
             Self::Arguments(Vec::new())
         } else {
@@ -124,6 +128,10 @@ impl State {
                 arguments.push(argument.clone());
                 size_of::<Value>() + argument.heap_bytes()
             }
+            Self::Numbers(bytes) => {
+                bytes.extend(argument.as_f64().unwrap_or(f64::NAN).to_le_bytes());
+                size_of::<f64>()
+            }
         }
     }
 
@@ -141,6 +149,7 @@ impl State {
                 buffer.extend([Value::Int(count), sum.into()].into_iter().chain(rest));
             }
             Self::Arguments(arguments) => return Value::List(arguments.into()),
+            Self::Numbers(bytes) => return Value::Bytes(bytes.into()),
         }
         if buffer.len() == 1 { buffer.remove(0) } else { Value::List(buffer.drain(..).collect()) }
     }

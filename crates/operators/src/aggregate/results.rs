@@ -79,6 +79,13 @@ impl Results {
         }
     }
 
+    /// Passes on the first result of a group.
+    pub fn emit_new(&mut self, shape: &Shape, key: &[Value], group: &Group, out: &mut Collector<'_>) {
+        self.begin(key, out);
+        self.change.new.compute(shape, key, group);
+        self.finish(key, out);
+    }
+
     /// Returns `true` if the collected changes must be emitted now.
     #[inline]
     pub fn is_full(&self) -> bool {

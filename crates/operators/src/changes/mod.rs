@@ -11,6 +11,7 @@ mod delivery;
 mod drain;
 mod edges;
 mod frames;
+mod gathered;
 mod held;
 mod in_order;
 mod marks;

@@ -12,12 +12,14 @@ use squall_sql::physical::{Emit, OverMode, OverWindow};
 use super::batch::{Batch, Changes, split_weight};
 use super::candidates::Candidates;
 use super::collected::Collected;
-use super::frames::{Pass, emit_results};
+use super::frames::{Pass, Past, emit_results};
+use super::gathered::Gathered;
 use super::in_order::{InOrder, Progress, ROW_GRACE, time_of};
 use super::marks::{Marks, Start};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
 use super::{Output, Pace};
+use crate::allowance::Added;
 use crate::builtin::Builtin;
 use crate::closed::ClosedPartitions;
 use crate::expiry::Deadlines;
@@ -46,6 +48,8 @@ pub(crate) struct OverBolt {
     /// Set if the cheaper Top N applies. Its rows wait in `candidates` instead of `batch`.
     top: Option<Top>,
     candidates: Candidates,
+    /// Set if the rows can wait in memory for the end of input.
+    gathered: Option<Gathered>,
     pace: Pace,
     /// Set for a Top N without a window, which removes the results of a partition that expires.
     deadlines: Option<Deadlines>,
@@ -234,6 +238,32 @@ impl OverBolt {
         Ok(())
     }
 
+    /// Emits the results of a partition after the end of input. None has been emitted before.
+    fn finish(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        let partitions = self.state.partitions;
+        let Some(gathered) = &mut self.gathered else {
+            let entries = partitions.load(&self.over, key, .., out)?;
+            self.emit_difference([&Entries::new(), &entries], out);
+            return Ok(());
+        };
+
+        let encoded = gathered.take(key);
+        if gathered.has_overflowed() {
+            let mut entries = partitions.drain(&self.over, key, out)?;
+            encoded.add_to(&self.over, &mut entries);
+            self.emit_difference([&Entries::new(), &entries], out);
+            return Ok(());
+        }
+
+        let (values, count) = encoded.sorted(&self.over);
+        let width = values.len() / count.max(1);
+        let rows = Vec::from_iter((0..count).map(|row| &values[row * width..][..width]));
+        for (row, results) in Pass::new(&self.over, Past::default(), true).evaluate(&self.over, &rows, 0) {
+            emit_results(&mut self.output, rows[row], &results, 1, out);
+        }
+        Ok(())
+    }
+
     /// Emits the results of a window. If it has closed before, it emits the difference from those results.
     fn close_window(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Result {
         let State { partitions, progress, .. } = self.state;
@@ -329,6 +359,9 @@ impl Builtin for OverBolt {
         };
 
         let top = Top::new(over, setup.node.input.is_retract());
+        let is_final = over.mode == OverMode::Updating && setup.node.emit == Emit::AtEnd && !context.has_checkpoints();
+        let can_drop_rows = over.limit.is_some() && !setup.node.input.is_retract();
+        let keeps_all_rows = !can_drop_rows && !over.by_arrival && setup.ttl.is_none();
 
         // Readers get changes only at barriers.
         context.hints().spacing = setup.node.output.is_retract().then_some(FlushSpacing::WhileIdle);
@@ -342,6 +375,7 @@ impl Builtin for OverBolt {
             pace: if top.is_some() { Pace::of(setup, context) } else { Pace::EachFlush },
             top,
             candidates: Candidates::default(),
+            gathered: (is_final && keeps_all_rows).then(Gathered::default),
             deadlines,
             renews: ttl.is_some(),
             batch: Batch::default(),
@@ -362,6 +396,12 @@ impl Builtin for OverBolt {
         let (key, row) = row.split_at(self.keys);
         if !self.admit(key, row, out)? {
             return Ok(());
+        }
+
+        match self.gathered.as_mut().map(|gathered| gathered.add(&self.over, key, row, weight, out)) {
+            Some(Added::NeedsTimer) => return Ok(self.state.timers.set(out, key, Timestamp::MAX)?),
+            Some(Added::Held) => return Ok(()),
+            Some(Added::NoRoom) | None => {}
         }
 
         let is_full = if let Some(top) = &self.top {
@@ -395,12 +435,7 @@ impl Builtin for OverBolt {
         match self.over.mode {
             OverMode::InOrder => self.advance(key, out.current_watermark().unwrap_or(timer.at()).micros(), out),
             OverMode::Window { .. } => self.close_window(key, timer.at().micros(), out),
-            // The input has ended, and nothing has been emitted yet.
-            OverMode::Updating => {
-                let entries = self.state.partitions.load(&self.over, key, .., out)?;
-                self.emit_difference([&Entries::new(), &entries], out);
-                Ok(())
-            }
+            OverMode::Updating => self.finish(key, out),
         }
     }
 

@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 
 use squall::{Collector, MapState, Result, SortKey, Value};
 use squall_sql::physical::{OverWindow, Ranking};
+use squall_state::SortKeyReader;
 
 use super::frames::{Ranks, are_peers};
 
@@ -23,7 +24,12 @@ pub(super) type Entries = BTreeMap<SortKey, Entry>;
 
 /// Encodes a whole row. Its other columns break ties in ascending order.
 pub(super) fn sort_key(over: &OverWindow, row: &[Value]) -> SortKey {
-    order_key(over, row, SortKey::with_room_for(row)).values(&row[over.order.len().min(row.len())..])
+    encode(over, row, SortKey::with_room_for(row))
+}
+
+/// Replaces the content of `buffer` with a row's [`sort_key`].
+pub(super) fn encode(over: &OverWindow, row: &[Value], buffer: SortKey) -> SortKey {
+    order_key(over, row, buffer).values(&row[over.order.len().min(row.len())..])
 }
 
 /// Replaces the content of `buffer` with the start of a row's [`sort_key`], which has the columns of `ORDER BY`.
@@ -33,8 +39,9 @@ pub(super) fn order_key(over: &OverWindow, row: &[Value], buffer: SortKey) -> So
 }
 
 /// Returns the values of the row that [`sort_key`] has encoded.
-pub(super) fn decode<'a>(over: &'a OverWindow, sort: &'a SortKey) -> impl Iterator<Item = Value> {
-    let (mut reader, mut orders) = (sort.reader(), over.order.iter());
+pub(super) fn decode<'a>(over: &'a OverWindow, sort: &'a [u8]) -> impl Iterator<Item = Value> {
+    let mut reader = SortKeyReader::new(sort);
+    let mut orders = over.order.iter();
     std::iter::from_fn(move || match orders.next() {
         Some(order) => reader.ordered(order.descending),
         None => reader.value(),

@@ -5,7 +5,7 @@ use squall_sql::physical::Lookup;
 use squall_types::vector::Vector;
 
 use super::{Selected, positions};
-use crate::table::Index;
+use crate::table_index::Index;
 
 /// A block may grow by this factor. The bolt expands larger results row by row, within its limits.
 const MAX_GROWTH: usize = 4;
@@ -21,23 +21,22 @@ pub(super) fn run(lookup: &Lookup, index: &Index, needed: &[bool], selected: &mu
     let block = &selected.block;
     let keys: Vec<_> = lookup.stream_keys.iter().map(|key| key.eval_block(block)).collect::<Option<_>>()?;
 
-    let mut key = vec![Value::Null; keys.len()];
     let mut rows = Vec::with_capacity(block.rows());
     let mut matches = Vec::with_capacity(block.rows());
-    for row in 0..block.rows() {
-        for (part, values) in key.iter_mut().zip(&keys) {
-            *part = values.value(row);
-        }
-
-        let found = index.rows_of(&key);
+    for (row, key) in (0..).zip(index.numbers(&keys)) {
+        let found = index.positions(key as usize);
         if matches.len() + found.len() > MAX_GROWTH * block.rows() {
             return None;
         }
-        matches.extend(found.iter().map(|table_row| Some(&table_row[..])));
+
         if found.is_empty() && lookup.outer {
-            matches.push(None);
+            rows.push(row);
+            matches.push(index.rows() as u32);
         }
-        rows.resize(matches.len(), row as u32);
+        for position in found {
+            rows.push(row);
+            matches.push(position);
+        }
     }
 
     let tested = Vec::from_iter(lookup.conditions.iter().flat_map(squall_sql::Expr::columns).copied());
@@ -46,7 +45,7 @@ pub(super) fn run(lookup: &Lookup, index: &Index, needed: &[bool], selected: &mu
     selected.keep(rows, is_needed);
     for column in 0..lookup.width {
         selected.block.push(match is_needed(first + column) {
-            true => matches.iter().map(|row| row.map_or(Value::Null, |row| row[column].clone())).collect(),
+            true => index.column(column).gather(&matches),
             false => Vector::constant(Value::Null, matches.len()),
         });
     }

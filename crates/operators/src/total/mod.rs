@@ -78,6 +78,12 @@ impl Total {
     /// Adds the state of some rows that a `PartialBolt` has combined.
     pub fn merge(&mut self, aggregate: &Aggregate, state: &Value) -> Result<(), AggregateError> {
         match (self, state.as_list()) {
+            (total, _) if aggregate.is_variance() => {
+                for bytes in state.as_bytes().ok_or(AggregateError::Malformed)?.as_chunks().0 {
+                    total.add(&Value::Float(f64::from_le_bytes(*bytes)), 1);
+                }
+                Ok(())
+            }
             (total, Some(arguments)) if aggregate.combines_as_list() => {
                 arguments.iter().for_each(|argument| total.add(argument, 1));
                 Ok(())

@@ -23,6 +23,7 @@ mod resolver;
 mod results;
 mod session;
 mod statement;
+mod tables;
 mod text;
 mod views;
 

@@ -161,7 +161,7 @@ impl AdHocQuery {
         Ok(())
     }
 
-    fn planned<'p>(&self, pipeline: &'p Pipeline) -> &'p squall_sql::Query {
+    pub(super) fn planned<'p>(&self, pipeline: &'p Pipeline) -> &'p squall_sql::Query {
         let Some(Kind::Query { query, .. }) = pipeline.component(&self.ids[0]).map(|bolt| &bolt.kind) else {
             unreachable!("the document declares the bolt as a query, and has been checked");
         };
@@ -169,7 +169,14 @@ impl AdHocQuery {
     }
 
     /// Returns the document of a pipeline whose bolt runs `sql`. `sink` is an option of its sink.
-    fn document(&self, name: &str, sql: Node, sink: Option<(&str, &str)>, has_view: bool) -> Result<Node, String> {
+    fn document(
+        &self,
+        name: &str,
+        sql: Node,
+        sink: Option<(&str, &str)>,
+        has_view: bool,
+        tables: &BTreeSet<String>,
+    ) -> Result<Node, String> {
         let sources = &self.sources;
         let [bolt, out, view] = &self.ids;
 
@@ -178,7 +185,8 @@ impl AdHocQuery {
             base.copy_sections(&mut root, &sources.needed, sources.pace() != Pace::Live && !sources.reads_late_rows);
         }
         for input in &sources.inputs {
-            set(&mut root, &["spout", &input.id], input.section()?);
+            let section = if tables.contains(&input.id) { "table" } else { "spout" };
+            set(&mut root, &[section, &input.id], input.section()?);
         }
 
         set(&mut root, &["bolt", bolt, "sql"], sql);
@@ -198,11 +206,21 @@ impl AdHocQuery {
     }
 
     fn check(&self, request: Request, has_view: bool) -> Result<Pipeline, Vec<Problem>> {
+        self.check_with_tables(request, has_view, &BTreeSet::new())
+    }
+
+    /// Like [`check`](Self::check), with some inputs as lookup tables.
+    pub(super) fn check_with_tables(
+        &self,
+        request: Request,
+        has_view: bool,
+        tables: &BTreeSet<String>,
+    ) -> Result<Pipeline, Vec<Problem>> {
         let mut query = self.draft.query.clone();
         query.request = Some(request);
 
         let printed = query.to_string();
-        self.check_document(self.document(NAME, Node::query(query, printed, 0..0), Some(AS_CHANGES), has_view))
+        self.check_document(self.document(NAME, Node::query(query, printed, 0..0), Some(AS_CHANGES), has_view, tables))
     }
 
     fn error(&self, code: Code, message: impl Into<String>, help: &str) -> InvalidFile {
@@ -278,7 +296,9 @@ impl AdHocQuery {
     /// # Errors
     /// Fails if a file of the pipeline has become unusable since the query was checked.
     pub fn explain(&self) -> Result<String, InvalidFile> {
-        let pipeline = self.check(request(true, true), false).map_err(|problems| self.text.quote(problems))?;
+        let request = request(true, true);
+        let tables = self.choose_tables(&request);
+        let pipeline = self.check_with_tables(request, false, &tables).map_err(|problems| self.text.quote(problems))?;
         let bolt = pipeline.explain().components.into_iter().find(|it| it.name == self.ids[0]);
         Ok(format!("{}\n", bolt.and_then(|it| it.plan).unwrap_or_default().trim_end()))
     }
@@ -308,7 +328,7 @@ impl AdHocQuery {
         };
 
         // A bolt can do less than the reader of an ad hoc query, so the query is checked again as one.
-        let root = self.document(name, Node::query(draft.query, printed, 0..0), sink, true);
+        let root = self.document(name, Node::query(draft.query, printed, 0..0), sink, true, &BTreeSet::new());
         self.check_document(root.clone()).map_err(|problems| self.text.quote(problems))?;
 
         let notes = |id: &str| {
@@ -341,7 +361,11 @@ impl AdHocQuery {
         };
         // Where the reader applies the limit, the query can stop as soon as it has enough rows.
         let request = request(form == Form::Table, form != Form::Changes && !has_view);
-        let mut pipeline = self.check(request, has_view).map_err(|problems| self.text.quote(problems))?;
+        // A join with a table has other changes, and the dashboard shows each input as a source.
+        let can_use_tables = form != Form::Changes && !has_view;
+        let pipeline = can_use_tables.then(|| self.with_loaded_tables(&request)).flatten();
+        let pipeline = pipeline.map_or_else(|| self.check(request, has_view), Ok);
+        let mut pipeline = pipeline.map_err(|problems| self.text.quote(problems))?;
 
         let query = self.planned(&pipeline);
         let is_updating = query.output().is_updating();

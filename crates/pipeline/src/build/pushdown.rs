@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use squall::{DataType, Value};
-use squall_formats::{Filter, Pushdown};
-
+use squall_formats::{Filter, Pushdown, RangeFilter};
 use squall_sql::Expr;
-use squall_sql::physical::Operator;
+use squall_sql::physical::{ColumnRanges, Operator};
 
 use crate::document::{Item, Node};
-use crate::keys::ErrorPolicy;
+use crate::keys::{Dialect, ErrorPolicy};
 use crate::model::{Component, Kind, Pipeline};
 use crate::plan::Plan;
 
@@ -61,14 +60,22 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     let can_run = |filters: &Vec<Expr>| !filters.is_empty() && filters.iter().flat_map(Expr::columns).all(is_decoded);
     if let Some(filters) = filters.filter(|filters| keeps_time && can_run(filters)) {
         let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().collect();
+        let ranges = filters.iter().map(|filter| ColumnRanges::of(filter, &schema.columns)).collect::<Option<Vec<_>>>();
         let mut filter = squall_operators::prefilter(filters);
+
         // A row that passes can be late or lack its time, so with event time the filter must give one answer.
         if pipeline.event_time_of(source).is_none() {
             filter = pausing(filter);
+            // Flink's dialect has its own comparisons.
+            pushdown.ranges = ranges.filter(|_| pipeline.top.dialect != Some(Dialect::Flink)).map(any_range);
         }
         pushdown.filter = Some((columns.into_iter().collect(), filter));
     }
     pushdown
+}
+
+fn any_range(ranges: Vec<ColumnRanges>) -> RangeFilter {
+    Arc::new(move |extremes| ranges.iter().any(|ranges| ranges.may_pass(extremes)))
 }
 
 /// Returns the query for which `source` may compute as it decodes, which must be its only reader, and the position of the

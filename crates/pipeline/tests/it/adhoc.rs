@@ -2,6 +2,7 @@
 
 mod guesses;
 mod notes;
+mod tables;
 
 use std::fmt::Write as _;
 

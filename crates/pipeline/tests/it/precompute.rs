@@ -35,9 +35,11 @@ const QUERIES: &[&str] = &[
      WHERE r <= 3",
     "SELECT t.name, sum(s.d) AS v FROM s [|LEFT] JOIN names t ON t.g = s.g [||AND t.name > s.k] WHERE n > 9 GROUP BY 1",
     "SELECT s.n, t.name FROM s [|LEFT] JOIN names t ON t.g = s.g WHERE [n % 50 = 0|t.name IS NULL]",
+    "SELECT t.name, count(*) AS v FROM names t JOIN s ON t.g = s.g WHERE [n > 9|t.name LIKE '%2'] GROUP BY 1",
 ];
 const CONDITIONS: &str = "[true|g > 3|x < 40 OR k = 'key-1'|d BETWEEN 1 AND 2.5|k LIKE '%2'|n < 0|0 / (n - 5000) = 0|\
-                          g <> 0 AND 9 / g > 2]";
+                          g <> 0 AND 9 / g > 2|n >= 11999 OR k > 'key-6'|at > TIMESTAMP '2026-01-02' AND 9 / g > 2|\
+                          9 / g > 2 AND n > 20000]";
 
 fn record(n: i64) -> Json {
     let x = if n % 11 == 0 { Json::Null } else { json!((n * 7_919 % 1_009) as f64 / 8.0) };
@@ -181,6 +183,49 @@ fn the_bolt_evaluates_a_chunk_whose_results_are_too_large() {
 
     let expected = (0..500).map(|n| json!({ "long": format!("key-{}", n % 7).repeat(2_000) }));
     assert!(outcome.changes.iter().map(|change| change["after"].clone()).eq(expected));
+}
+
+#[test]
+fn a_table_can_be_a_parquet_file() {
+    let folder = inputs();
+    let parts = fs::read_dir(folder.path().join("parts")).unwrap().map(|entry| entry.unwrap().path());
+    let [part] = &Vec::from_iter(parts.filter(|path| path.extension().is_some_and(|it| it == "parquet")))[..] else {
+        panic!("the sink has not written one file");
+    };
+
+    let table = format!("[table.t]\ntype = 'file'\npath = '{}'\nfields = {FIELDS}", part.display());
+    let sql = "SELECT t.k, t.d FROM s JOIN t ON t.n = s.n + 1 WHERE s.n = 2";
+    let outcome = run(folder.path(), "path = '@/in.jsonl'", sql, &table);
+    assert_eq!(outcome.result(), BTreeMap::from([(json!({ "k": "key-3", "d": 0.93 }).to_string(), 1)]));
+}
+
+#[test]
+fn final_results_equal_updating_ones_with_any_memory() {
+    let folder = inputs();
+    let last = "[sink.last]\ntype = 'file'\ninput = 'q'\npath = '@/last.jsonl'\nemit = 'final'";
+
+    for sql in [
+        "SELECT n, lag(x) OVER w AS a, sum(d) OVER w AS b FROM s WINDOW w AS (PARTITION BY n % 1500 ORDER BY d DESC, n)",
+        "SELECT g, rank() OVER (PARTITION BY n % 2000, k ORDER BY g) AS a FROM s",
+        "SELECT c, lead(c) OVER (ORDER BY d) AS a FROM (SELECT d, count(x) AS c FROM s WHERE n < 2000 GROUP BY d) t",
+        "SELECT g, median(x) AS a, percentile_cont(0.2) WITHIN GROUP (ORDER BY n DESC) FILTER (WHERE x > 9) AS b, \
+         median(d) AS c FROM s GROUP BY g",
+        "SELECT n % 4999 AS key, sum(d) AS a, stddev(x) AS b FROM s GROUP BY 1 ORDER BY a DESC, key LIMIT 7",
+        "SELECT n % 5000 AS key, count(*) AS a, max(k) AS b, count(DISTINCT g) AS c FROM s GROUP BY 1",
+    ] {
+        let updating = run(folder.path(), "path = '@/in.jsonl'", sql, "").result();
+
+        for memory in ["1MiB", "256MiB"] {
+            let source = format!("[spout.s]\ntype = 'file'\npath = '@/in.jsonl'\nfields = {FIELDS}");
+            execute(folder.path(), &format!("state.memory = '{memory}'\n{source}\n[bolt.q]\nsql = \"{sql}\"\n{last}"));
+
+            let mut copies = BTreeMap::new();
+            for row in read(&folder.path().join("last.jsonl")) {
+                *copies.entry(row.to_string()).or_default() += 1;
+            }
+            assert!(copies == updating, "{memory}: {sql}");
+        }
+    }
 }
 
 mod soak {

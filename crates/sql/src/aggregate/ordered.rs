@@ -1,4 +1,6 @@
 //! Aggregates that depend on an order. Their argument is a list of the value and its sort keys.
+//!
+//! A percentile that is never stored takes a plain number instead of a list of one.
 
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
@@ -38,9 +40,19 @@ impl Order {
 
     /// Compares two arguments by their last items. The other items break ties, so that the order of the rows does not
     /// matter. Without keys, all arguments are equal.
+    #[inline]
     pub(super) fn compare(self, a: &Value, b: &Value) -> Ordering {
+        let ordering = match (a, b) {
+            (Value::Float(x), Value::Float(y)) => x.partial_cmp(y).unwrap_or_else(|| a.cmp(b)),
+            (Value::Int(x), Value::Int(y)) => x.cmp(y),
+            _ => return self.compare_parts(a, b),
+        };
+        if self.starts_descending() { ordering.reverse() } else { ordering }
+    }
+
+    fn compare_parts(self, a: &Value, b: &Value) -> Ordering {
         let keys = |argument| {
-            let items = Value::as_list(argument).unwrap_or_default();
+            let items = parts(argument);
             &items[items.len().saturating_sub(self.keys.into())..]
         };
         let by_key = |(index, (a, b)): (usize, (&Value, &Value))| {
@@ -55,9 +67,13 @@ impl Order {
     }
 }
 
+fn parts(argument: &Value) -> &[Value] {
+    argument.as_list().unwrap_or(std::slice::from_ref(argument))
+}
+
 /// Returns item `index` of an argument.
 pub(super) fn part(argument: &Value, index: usize) -> &Value {
-    argument.as_list().and_then(|items| items.get(index)).unwrap_or(&Value::Null)
+    parts(argument).get(index).unwrap_or(&Value::Null)
 }
 
 /// The result that is built from all values of a group. Checkpoints store it as JSON.

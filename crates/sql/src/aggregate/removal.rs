@@ -47,9 +47,13 @@ impl Aggregate {
     /// Returns `true` if a combiner passes on a list of the arguments. The states of these aggregates do not merge exactly,
     /// but a list saves the shuffle and the lookup of each row.
     pub fn combines_as_list(&self) -> bool {
-        let is_statistic =
-            matches!(self.function, Function::Variance { .. } | Function::Stddev { .. } | Function::Regression(_));
+        let is_statistic = self.is_variance() || matches!(self.function, Function::Regression(_));
         !self.distinct && (is_statistic || self.percentile_position(1).is_some())
+    }
+
+    /// Returns `true` for a variance or a standard deviation, which reads its arguments as floats.
+    pub fn is_variance(&self) -> bool {
+        matches!(self.function, Function::Variance { .. } | Function::Stddev { .. })
     }
 
     /// Returns `Some(true)` if the result is the greatest argument, and `Some(false)` if it is the least.

@@ -3,36 +3,39 @@
 //! They get the values of all operands for all rows, where the row form stops at the operand that decides.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use squall_types::Value;
 use squall_types::vector::{Data, Vector};
 
-use super::order::{Comparison, float_order};
+use super::order::Comparison;
 use crate::functions::columns::any_null;
 
 fn truths(truths: Vec<bool>, nulls: Option<Vec<bool>>) -> Vector {
     Vector::new(Data::Bools(truths)).with_nulls(nulls)
 }
 
-fn compare_each<T>(left: &[T], right: &[T], comparison: Comparison, order: impl Fn(&T, &T) -> Ordering) -> Vec<bool> {
-    left.iter().zip(right).map(|(a, b)| comparison.holds(order(a, b))).collect()
+/// This has no branch, which rows in random order would mispredict.
+fn compare_each<T: Copy>(left: &[T], right: &[T], comparison: Comparison, is_less: impl Fn(T, T) -> bool) -> Vec<bool> {
+    left.iter().zip(right).map(|(a, b)| comparison.holds_for(is_less(*a, *b), is_less(*b, *a))).collect()
 }
 
 pub(super) fn compare(left: &Arc<Vector>, right: &Arc<Vector>, comparison: Comparison) -> Option<Vector> {
     let results = if let Some(a) = left.ints()
         && let Some(b) = right.ints()
     {
-        compare_each(&a, &b, comparison, Ord::cmp)
+        compare_each(&a, &b, comparison, |a, b| a < b)
     } else if let Some(a) = left.timestamps()
         && let Some(b) = right.timestamps()
     {
-        compare_each(&a, &b, comparison, Ord::cmp)
+        compare_each(&a, &b, comparison, |a, b| a < b)
     } else if let Some(a) = left.floats()
         && let Some(b) = right.floats()
     {
-        compare_each(&a, &b, comparison, |a, b| float_order(*a, *b))
+        // NaN equals itself and sorts last.
+        compare_each(&a, &b, comparison, |a, b| (a < b) | (b.is_nan() & !a.is_nan()))
+    } else if let (Data::Texts(texts), Some(Value::Str(constant))) = (left.data(), right.as_constant()) {
+        (0..left.rows()).map(|row| comparison.holds(texts.get(row).cmp(constant))).collect()
     } else if let Some(constant) = right.as_constant() {
         return left.map(&mut |value| Some(comparison.apply(value, constant).into()));
     } else {

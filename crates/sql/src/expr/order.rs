@@ -37,7 +37,12 @@ impl Comparison {
     /// This has no branch, which rows in random order would mispredict.
     #[inline]
     pub fn holds(self, ordering: Ordering) -> bool {
-        (self.less & ordering.is_lt()) | (self.equal & ordering.is_eq()) | (self.greater & ordering.is_gt())
+        self.holds_for(ordering.is_lt(), ordering.is_gt())
+    }
+
+    #[inline]
+    pub fn holds_for(self, is_less: bool, is_greater: bool) -> bool {
+        (self.less & is_less) | (self.equal & !(is_less | is_greater)) | (self.greater & is_greater)
     }
 
     #[inline]
@@ -60,7 +65,7 @@ pub(super) fn order(a: &Value, b: &Value) -> Option<Ordering> {
 
 /// NaN equals itself and sorts last.
 #[inline]
-pub(super) fn float_order(a: f64, b: f64) -> Ordering {
+fn float_order(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
 }
 

@@ -56,6 +56,10 @@ impl ColumnParam for Text {
 
     #[inline]
     fn item<'a>(column: &'a &Vector, row: usize) -> Eval<&'a str> {
+        if let Data::Texts(texts) = column.data() {
+            return Ok(texts.get(row));
+        }
+
         match column.get(row) {
             Cow::Borrowed(value) => Self::read(&(), value),
             Cow::Owned(other) => Err(crate::expr::node::mismatch(Self::TYPE, &other)),

@@ -1,5 +1,6 @@
 //! `LIKE`, `ILIKE` and `SIMILAR TO`. Matching takes linear time for every pattern.
 
+use memchr::memmem::Finder;
 use regex::Regex;
 
 use super::param::{Compile, Compiled, Text};
@@ -17,7 +18,7 @@ pub(super) const OPERATORS: &[Builtin] = &[
 #[derive(Clone)]
 enum Like<const IGNORE_CASE: bool> {
     /// The literal text between the `%` signs.
-    Parts(Vec<String>),
+    Parts(Vec<Finder<'static>>),
     Regex(Regex),
 }
 
@@ -43,11 +44,17 @@ impl<const IGNORE_CASE: bool> Compile for Like<IGNORE_CASE> {
         }
         parts.push(part);
         if literal {
-            Ok(Self::Parts(parts))
+            Ok(Self::Parts(parts.iter().map(|part| Finder::new(part).into_owned()).collect()))
         } else {
             regexp::build(&format!("^{regex}$"), IGNORE_CASE).map(Self::Regex)
         }
     }
+}
+
+/// Removes a prefix and a suffix. Most are empty, and `memcmp` can be very slow for the dangling pointer of an empty slice.
+fn between<'a>(text: &'a [u8], prefix: &[u8], suffix: &[u8]) -> Option<&'a [u8]> {
+    let rest = if prefix.is_empty() { text } else { text.strip_prefix(prefix)? };
+    if suffix.is_empty() { Some(rest) } else { rest.strip_suffix(suffix) }
 }
 
 impl<const IGNORE_CASE: bool> Like<IGNORE_CASE> {
@@ -56,12 +63,15 @@ impl<const IGNORE_CASE: bool> Like<IGNORE_CASE> {
             Self::Regex(regex) => regex.is_match(text),
             Self::Parts(parts) => match parts.as_slice() {
                 [first, middle @ .., last] => {
-                    let inner = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
-                    let find =
-                        |inner| middle.iter().try_fold(inner, |rest: &str, part| Some(rest.split_once(&**part)?.1));
-                    inner.and_then(find).is_some()
+                    let Some(mut rest) = between(text.as_bytes(), first.needle(), last.needle()) else { return false };
+
+                    for part in middle {
+                        let Some(start) = part.find(rest) else { return false };
+                        rest = &rest[start + part.needle().len()..];
+                    }
+                    true
                 }
-                whole => whole.iter().all(|whole| whole == text),
+                whole => whole.iter().all(|whole| whole.needle() == text.as_bytes()),
             },
         }
     }

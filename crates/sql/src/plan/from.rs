@@ -6,6 +6,7 @@ use squall_types::{Column, DataType, Value, nearest};
 
 use super::clauses::{Select, idents, positional, unsupported};
 use super::context::is_subquery;
+use super::join::is_symmetric;
 use super::names::{Name, argument, usage};
 use super::nodes::{Kind, Plan, WINDOW_COLUMNS};
 use super::physical::Step;
@@ -114,7 +115,7 @@ pub(super) enum Place {
     /// The first item of a query whose `GROUP BY` can assign the rows to windows.
     Grouped,
     First,
-    /// The right side of a join, which can be a table.
+    /// A side of a join that can be a table.
     Joined,
 }
 
@@ -158,6 +159,7 @@ impl Planner<'_> {
                 let rows = self.first_function(&first.relation, outer)?;
                 self.joins(rows, &first.joins)?
             }
+            _ if self.starts_with_table(first, rest) => self.joined(first, Place::Joined)?,
             _ => self.joined(first, if is_grouped { Place::Grouped } else { Place::First })?,
         };
         for ast::TableWithJoins { relation, joins } in rest {
@@ -180,6 +182,20 @@ impl Planner<'_> {
         let qualifiers = outer.iter().flat_map(|it| &it.relation.fields).flat_map(|it| it.qualifier.split('.'));
         rows.relation.outer_names = qualifiers.map(str::to_owned).collect();
         Some(rows)
+    }
+
+    /// Returns `true` if `FROM` starts with an inner join of a table and a stream, which runs with its sides swapped.
+    fn starts_with_table(&self, first: &ast::TableWithJoins, rest: &[ast::TableWithJoins]) -> bool {
+        let second = match (first.joins.first(), rest.first()) {
+            (Some(join), _) if is_symmetric(&join.join_operator) => &join.relation,
+            (None, Some(next)) => &next.relation,
+            _ => return false,
+        };
+
+        let is_name = |factor: &ast::TableFactor| matches!(factor, ast::TableFactor::Table { args: None, .. });
+        let is_subquery = matches!(second, ast::TableFactor::Derived { lateral: false, .. });
+        let is_stream = is_subquery || (is_name(second) && !self.is_stateless(second));
+        is_stream && is_name(&first.relation) && self.is_stateless(&first.relation)
     }
 
     /// Returns `true` if joining this item emits each row at once: it is a table or `UNNEST`.

@@ -43,12 +43,20 @@ fn marks_asof_join(condition: &ast::Expr) -> bool {
     as_name(condition).is_some_and(|name| name[0].value == ASOF_JOIN)
 }
 
-/// Plans `RIGHT JOIN` as a left join of the swapped sides.
-fn right_join(left: Plan, right: Plan, predicates: &[Predicate]) -> Plan {
+/// Returns `true` for an inner join whose sides can be swapped.
+pub(super) fn is_symmetric(operator: &JoinOperator) -> bool {
+    match kind(operator) {
+        Some((JoinKind::Inner, _, JoinConstraint::On(on))) => !marks_asof_join(conjuncts(on)[0]),
+        other => matches!(other, Some((JoinKind::Inner, ..))),
+    }
+}
+
+/// Joins `right` with `left`, and returns the columns in their written order.
+fn swapped_join(left: Plan, right: Plan, kind: JoinKind, predicates: &[Predicate]) -> Plan {
     let (width, other) = (left.width(), right.width());
     let swapped = |column: usize| column.checked_sub(width).unwrap_or(other + column);
     let predicates = predicates.iter().map(|predicate| predicate.remap(&swapped)).collect();
-    nodes::select(rules::join(right, left, JoinKind::Left, predicates), (0..width + other).map(swapped))
+    nodes::select(rules::join(right, left, kind, predicates), (0..width + other).map(swapped))
 }
 
 /// Puts one column for each name in `USING` first. The two columns behind it then need a qualifier.
@@ -146,7 +154,9 @@ impl Planner<'_> {
             (None, None) if matches!(constraint, JoinConstraint::On(on) if marks_asof_join(conjuncts(on)[0])) => {
                 self.check(temporal::join_asof([left, right.plan], kind, predicates, span))?
             }
-            (None, None) if is_swapped => right_join(left, right.plan, &predicates),
+            (None, None) if is_swapped || matches!(left.kind, Kind::Table(..)) => {
+                swapped_join(left, right.plan, kind, &predicates)
+            }
             (None, None) => rules::join(left, right.plan, kind, predicates),
         };
         match &plan.kind {

@@ -37,7 +37,7 @@ impl Bounds {
     }
 
     /// Returns `None` if no value is within both.
-    fn intersection(&self, other: &Self) -> Option<Self> {
+    pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
         let low = self.low.iter().chain(&other.low).max().cloned();
         let high = self.high.iter().chain(&other.high).min().cloned();
         let is_empty = low.as_ref().zip(high.as_ref()).is_some_and(|(low, high)| low > high);
@@ -100,6 +100,18 @@ impl Regions {
             regions = both(regions, condition.syntax().and_then(|syntax| finder.regions(syntax)));
         }
         Self { key_width: layout.key.len(), regions }
+    }
+
+    /// Like [`of`](Self::of), for some parts of one condition that must all hold. It stops at the first that has no bounds.
+    pub fn of_parts<'a>(parts: impl Iterator<Item = &'a ast::Expr>, condition: &Expr, layout: &Layout) -> Self {
+        let finder = Finder { condition, layout };
+        let regions = parts.map_while(|part| finder.regions(part)).map(Some).fold(None, both);
+        Self { key_width: layout.key.len(), regions }
+    }
+
+    /// Returns the alternative bounds of the key's columns, or `None` if a row can be anywhere.
+    pub fn into_bounds(self) -> Option<Vec<Vec<Bounds>>> {
+        self.regions
     }
 
     /// Returns the only value that a column of the key can have.

@@ -12,6 +12,7 @@ mod calls;
 mod changelog;
 mod clauses;
 mod clock;
+mod column_ranges;
 mod context;
 mod corrections;
 mod definitions;

@@ -5,6 +5,7 @@
 pub use super::answer::{Presentation, Request, TimeKind, TimeKinds};
 pub use super::arrival::set_arrival_number;
 pub use super::changelog::{Changelog, WEIGHT};
+pub use super::column_ranges::ColumnRanges;
 pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, RangeUnit, Ranking, Relative, SortOrder};
 pub use super::key_ranges::{Access, Bounds};
 pub use super::lookup::{BoundLookup, Constants, KeyLookup, Shortcut};

@@ -14,6 +14,7 @@
 mod block;
 mod builder;
 mod packing;
+mod texts;
 mod views;
 
 use std::borrow::Cow;
@@ -22,7 +23,8 @@ use std::sync::Arc;
 
 pub use self::block::Block;
 pub use self::builder::VectorBuilder;
-use crate::{Timestamp, Value};
+pub use self::texts::Texts;
+use crate::{Str, Timestamp, Value};
 
 /// The digits of [`Data::Decimals`] stay below this magnitude, so that a float holds each of those numbers.
 pub const DIGITS_LIMIT: i64 = 10_i64.pow(15);
@@ -51,6 +53,8 @@ pub enum Data {
         /// The number of places, up to [`MAX_SCALE`].
         scale: u8,
     },
+    /// Texts.
+    Texts(Texts),
     /// Values of any type, including nulls.
     Values(Arc<[Value]>),
     /// Values that rows refer to. They need not be distinct, and may include nulls.
@@ -123,12 +127,13 @@ impl Vector {
             Data::Ints(items) | Data::Decimals { digits: items, .. } => items.len(),
             Data::Floats(items) => items.len(),
             Data::Timestamps(items) => items.len(),
+            Data::Texts(texts) => texts.rows(),
             Data::Values(items) => items.len(),
             Data::Dictionary { indexes, .. } => indexes.len(),
         }
     }
 
-    /// Returns the value of a row, which is borrowed if it can own memory.
+    /// Returns the value of a row, which is borrowed if the vector holds it as a value.
     #[inline]
     pub fn get(&self, row: usize) -> Cow<'_, Value> {
         if self.mask.as_ref().is_some_and(|mask| mask[row]) {
@@ -142,6 +147,7 @@ impl Vector {
             Data::Floats(items) => Cow::Owned(Value::Float(items[row])),
             Data::Timestamps(items) => Cow::Owned(Value::Timestamp(items[row])),
             Data::Decimals { digits, scale } => Cow::Owned(Value::Float(digits[row] as f64 / unit(*scale))),
+            Data::Texts(texts) => Cow::Owned(Value::Str(Str::packed(texts.get(row)))),
             Data::Values(items) => Cow::Borrowed(&items[row]),
             Data::Dictionary { entries, indexes } => Cow::Borrowed(&entries[indexes[row] as usize]),
         }
@@ -176,6 +182,11 @@ impl Vector {
                 let unit = unit(*scale);
                 each!(digits, |digits| Value::Float(digits as f64 / unit));
             }
+            (Data::Texts(_), _) => {
+                for row in 0..self.rows() {
+                    visit(row, &self.get(row));
+                }
+            }
             _ => {
                 for row in 0..self.rows() {
                     visit(row, &ManuallyDrop::new(self.get(row)));
@@ -204,12 +215,12 @@ impl Vector {
             || (0..self.rows()).all(|row| test(&self.get(row)))
     }
 
-    /// Like [`all`](Self::all), for a test that every number, boolean and time passes.
+    /// Like [`all`](Self::all), for a test that all data of one type passes, such as [`Data::Texts`].
     pub fn all_untyped(&self, test: impl Fn(&Value) -> bool) -> bool {
         !matches!(self.data, Data::Constant(..) | Data::Values(_) | Data::Dictionary { .. }) || self.all(test)
     }
 
-    /// Returns the values of some rows, in that order. No text is copied.
+    /// Returns the values of some rows, in that order.
     #[must_use]
     pub fn gather(&self, rows: &[u32]) -> Self {
         let data = match &self.data {
@@ -219,6 +230,7 @@ impl Vector {
             Data::Floats(items) => Data::Floats(pick(items, rows)),
             Data::Timestamps(items) => Data::Timestamps(pick(items, rows)),
             Data::Decimals { digits, scale } => Data::Decimals { digits: pick(digits, rows), scale: *scale },
+            Data::Texts(texts) => Data::Texts(texts.gather(rows)),
             Data::Values(items) => Data::Dictionary { entries: Arc::clone(items), indexes: rows.to_vec() },
             Data::Dictionary { entries, indexes } => {
                 Data::Dictionary { entries: Arc::clone(entries), indexes: pick(indexes, rows) }
@@ -256,6 +268,7 @@ impl Vector {
     pub fn heap_bytes(&self) -> usize {
         match &self.data {
             Data::Constant(value, rows) => value.heap_bytes() * rows,
+            Data::Texts(texts) => texts.joined.len(),
             Data::Values(items) => items.iter().map(Value::heap_bytes).sum(),
             Data::Dictionary { entries, indexes } => {
                 if entries.len() < indexes.len() && entries.iter().all(|entry| entry.heap_bytes() == 0) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Block, Data, Vector};
+use super::{Block, Data, Texts, Vector};
 use crate::{Timestamp, Value};
 
 const CONSTANT: i64 = 0;
@@ -13,6 +13,7 @@ const TIMESTAMPS: i64 = 4;
 const DECIMALS: i64 = 5;
 const VALUES: i64 = 6;
 const DICTIONARY: i64 = 7;
+const TEXTS: i64 = 8;
 
 fn write<T: Copy, const N: usize>(items: &[T], encode: impl Fn(T) -> [u8; N]) -> Value {
     let encoded: Vec<_> = items.iter().map(|item| encode(*item)).collect();
@@ -41,6 +42,7 @@ fn pack(vector: &Vector) -> [Value; 4] {
         Data::Floats(items) => (FLOATS, write(items, f64::to_le_bytes), Value::Null),
         Data::Timestamps(items) => (TIMESTAMPS, write(items, |time| time.micros().to_le_bytes()), Value::Null),
         Data::Decimals { digits, scale } => (DECIMALS, write(digits, i64::to_le_bytes), Value::Int((*scale).into())),
+        Data::Texts(texts) => (TEXTS, write(&texts.bounds, u32::to_le_bytes), Value::Str(texts.joined.clone())),
         Data::Values(items) => (VALUES, Value::List(Arc::clone(items)), Value::Null),
         // Sizing or sending a list reads all its entries.
         Data::Dictionary { entries, indexes } if entries.len() > indexes.len() => {
@@ -63,6 +65,9 @@ fn unpack([kind, items, rest, mask]: &[Value; 4], rows: usize) -> Option<Vector>
         (TIMESTAMPS, ..) => Data::Timestamps(read(items, |bytes| Timestamp::from_micros(i64::from_le_bytes(bytes)))?),
         (DECIMALS, _, Value::Int(scale)) => {
             Data::Decimals { digits: read(items, i64::from_le_bytes)?, scale: u8::try_from(*scale).ok()? }
+        }
+        (TEXTS, _, Value::Str(joined)) => {
+            Data::Texts(Texts { joined: joined.clone(), bounds: read(items, u32::from_le_bytes)? })
         }
         (VALUES, Value::List(items), _) => Data::Values(Arc::clone(items)),
         (DICTIONARY, _, Value::List(entries)) => {

@@ -79,3 +79,17 @@ fn large_results_are_not_computed() {
     assert!(Vector::compute(3, &mut |_| Some(long.clone())).is_some());
     assert!(Vector::compute(5, &mut |_| Some(long.clone())).is_none());
 }
+
+#[test]
+fn texts_keep_their_values_and_each_must_be_valid() {
+    let long = "é".repeat(20);
+    let texts =
+        Texts::new(["a", &long].into_iter().map(str::as_bytes)).unwrap().spread([false, true, true].into_iter());
+
+    let mut block = Block::new(3, 0);
+    block.push(Vector::new(Data::Texts(texts)).with_nulls(Some(vec![true, false, false])));
+    let block = Block::unpack(&block.gather(&[2, 0, 1, 2], |_| true).pack()).unwrap();
+    assert_eq!(block.to_rows(1).0, [long.as_str().into(), Value::Null, "a".into(), long.as_str().into()]);
+
+    assert!(Texts::new("é".as_bytes().chunks(1)).is_none());
+}

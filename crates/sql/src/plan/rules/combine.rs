@@ -4,12 +4,33 @@
 
 use crate::aggregate::Aggregate;
 use crate::plan::nodes::{Aggregation, Emit, Operator, PhysicalPlan};
+use crate::plan::transform::Item;
 
 /// Turns each stateless node that only feeds such an aggregate into an [`Operator::Partial`].
 pub(in crate::plan) fn combine(plan: &mut PhysicalPlan) {
     for index in 0..plan.nodes.len() {
         if let Some(aggregation) = combinable(plan, index) {
+            if plan.readers(index).all(|(_, reader)| reader.emit == Emit::AtEnd) {
+                unpack_percentiles(&mut plan.nodes[index].transform.items[aggregation.keys..], &aggregation.aggregates);
+            }
             plan.nodes[index].operator = Operator::Partial(aggregation);
+        }
+    }
+}
+
+/// Passes each percentile a plain number, which saves an allocation for each row. Stored state needs the lists.
+fn unpack_percentiles(arguments: &mut [Item], aggregates: &[Aggregate]) {
+    for (argument, aggregate) in arguments.iter_mut().zip(aggregates) {
+        let argument = match argument {
+            Item::Filtered(_, filtered) => &mut **filtered,
+            other => other,
+        };
+
+        if aggregate.percentile_position(1).is_some()
+            && let Item::Packed(items, _) = argument
+            && let [number @ Item::Number(..)] = items.as_slice()
+        {
+            *argument = number.clone();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! An expression gives the same values for a block of columns as for each of its rows.
 
 use squall_sql::Environment;
-use squall_types::vector::{Block, Data, Vector};
+use squall_types::vector::{Block, Data, Texts, Vector};
 use squall_types::{DataType, Decimal, Timestamp, Value};
 
 use super::{Random, compile};
@@ -108,6 +108,12 @@ fn column(random: &mut Random, data_type: DataType) -> Vector {
         (2 | 3, Some((digits, scale))) if data_type.is_decimal() => {
             Vector::new(Data::Decimals { digits: digits.into_owned(), scale })
                 .with_nulls(plain.mask().map(<[bool]>::to_vec))
+        }
+        (2 | 3, _) if data_type == DataType::Text => {
+            let values = Vec::from_iter((0..ROWS).map(|row| plain.value(row)));
+            let texts = Texts::new(values.iter().map(|value| value.as_str().unwrap_or_default().as_bytes()));
+            Vector::new(Data::Texts(texts.expect("valid text")))
+                .with_nulls(Some(values.iter().map(Value::is_null).collect()))
         }
         _ => (0..ROWS).map(|row| plain.value(row)).collect(),
     }

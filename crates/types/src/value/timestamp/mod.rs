@@ -24,6 +24,7 @@ impl Timestamp {
     pub const MAX: Self = Self(i64::MAX);
 
     /// Creates a timestamp from microseconds since the Unix epoch.
+    #[inline]
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
     }
@@ -34,6 +35,7 @@ impl Timestamp {
     }
 
     /// Returns the microseconds since the Unix epoch.
+    #[inline]
     pub const fn micros(self) -> i64 {
         self.0
     }
