@@ -188,15 +188,13 @@ fn the_bolt_evaluates_a_chunk_whose_results_are_too_large() {
 #[test]
 fn a_table_can_be_a_parquet_file() {
     let folder = inputs();
-    let parts = fs::read_dir(folder.path().join("parts")).unwrap().map(|entry| entry.unwrap().path());
-    let [part] = &Vec::from_iter(parts.filter(|path| path.extension().is_some_and(|it| it == "parquet")))[..] else {
-        panic!("the sink has not written one file");
-    };
+    let mut parts = fs::read_dir(folder.path().join("parts")).unwrap().map(|entry| entry.unwrap().path());
+    let part = parts.find(|path| path.extension().is_some_and(|it| it == "parquet")).unwrap();
 
     let table = format!("[table.t]\ntype = 'file'\npath = '{}'\nfields = {FIELDS}", part.display());
-    let sql = "SELECT t.k, t.d FROM s JOIN t ON t.n = s.n + 1 WHERE s.n = 2";
+    let sql = "SELECT t.k = s.k AND t.d = s.d AND t.at = s.at AS same FROM s JOIN t ON t.n = s.n";
     let outcome = run(folder.path(), "path = '@/in.jsonl'", sql, &table);
-    assert_eq!(outcome.result(), BTreeMap::from([(json!({ "k": "key-3", "d": 0.93 }).to_string(), 1)]));
+    assert_eq!(Vec::from_iter(outcome.result().into_keys()), [json!({ "same": true }).to_string()]);
 }
 
 #[test]
