@@ -466,8 +466,7 @@ impl Puller {
             ..BatchConfig::default()
         };
         let (mut messages, mut replies, count) = (self.messages.lock().await, Vec::new(), request.batch);
-        let mut newest = None;
-        let newest_before = self.cursor(task).and_then(|cursor| cursor.newest);
+        let mut newest = self.cursor(task).and_then(|cursor| cursor.newest);
         chunk.has_append_times = true;
         if let Some(unacked) = &mut *self.unacked.borrow_mut() {
             unacked.begin_pull();
@@ -489,19 +488,19 @@ impl Puller {
                     let previous = self.last_delivery.replace(delivery);
                     replies.push(reply);
 
-                    // A server that crashes can forget a delivery, and then does not mark the next one as a repeat.
-                    let may_repeat = |it: &Delivery| it.is_repeat || Some(it.stored_at) <= newest_before;
+                    // A server that crashes can forget a delivery, and then does not mark the next one as a repeat. While
+                    // it repeats others, version 2.9 can do that to its newest message, even within one pull.
+                    let may_repeat = |it: &Delivery| it.is_repeat || Some(it.stored_at) <= newest;
                     let repeated = delivery.filter(may_repeat).map(Delivery::id);
+                    newest = newest.max(delivery.map(|delivery| delivery.stored_at));
                     if repeated.is_some_and(|id| task.has_counted(id) || chunk.contains(id)) {
                         continue;
                     }
 
-                    let nanos = delivery.map(|delivery| delivery.stored_at);
                     chunk.push(&payload, &subject, delivery.map_or_else(|| task.clock.now(), Delivery::time));
                     if let Some(delivery) = delivery {
                         chunk.identify(delivery.span(previous));
                     }
-                    newest = newest.max(nanos);
                 }
                 Message { status, description, .. } => {
                     check_status(status.unwrap_or(StatusCode::OK), &description.unwrap_or_default())?;
