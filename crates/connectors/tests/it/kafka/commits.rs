@@ -101,8 +101,8 @@ pub fn restored_commits(kafka: &Kafka) {
 }
 
 fn an_unknown_outcome_is_reported(kafka: &Kafka) {
-    // The topic is old enough for a marker to have expired. Retention must not remove the message that shows it.
-    kafka.create_topic_with("forgotten", 2, &[("retention.ms", "-1")]);
+    // The topic is old enough for a marker to have expired.
+    kafka.create_topic("forgotten", 2);
     let producer: BaseProducer = kafka.client_config().create().unwrap();
     producer.send(BaseRecord::<(), _>::to("forgotten").partition(0).payload("old").timestamp(1)).unwrap();
     producer.flush(TIMEOUT).unwrap();

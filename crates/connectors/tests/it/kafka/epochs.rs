@@ -64,7 +64,7 @@ impl Readers {
             job.run().unwrap();
             job
         };
-        kafka.create_topic_with(TRUNCATED, 1, &[("retention.ms", "-1")]);
+        kafka.create_topic(TRUNCATED, 1);
         kafka.kcat(&["-P", "-t", TRUNCATED], id_lines(0..6));
         let kept_bytes = fs::metadata(kafka.log_file(TRUNCATED)).unwrap().len();
         kafka.kcat(&["-P", "-t", TRUNCATED], id_lines(6..10));

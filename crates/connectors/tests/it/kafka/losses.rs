@@ -59,7 +59,7 @@ pub fn reading_resumes_where_a_rewritten_log_diverges(kafka: &Kafka) {
 
 /// The offset of the last message that was read now holds a transaction marker, and the first message is from the future.
 pub fn a_rewritten_log_is_noticed_without_its_last_message(kafka: &Kafka) {
-    kafka.create_topic_with("refilled", 1, &[("retention.ms", "-1")]);
+    kafka.create_topic("refilled", 1);
     let producer: BaseProducer = kafka.client_config().set("transactional.id", "refilled").create().unwrap();
     producer.init_transactions(TIMEOUT).unwrap();
     for part in [0..9, 10..12] {
@@ -82,7 +82,7 @@ pub fn a_rewritten_log_is_noticed_without_its_last_message(kafka: &Kafka) {
 
 /// The offset of the last message that was read now holds a transaction marker, and no timestamp is newer.
 pub fn a_missing_last_message_without_an_epoch_is_a_possible_loss(kafka: &Kafka) {
-    kafka.create_topic_with("doubtful", 1, &[("retention.ms", "-1")]);
+    kafka.create_topic("doubtful", 1);
     commit_old_messages(kafka, "doubtful", [0..3, 3..5]);
     let mut job = reader(kafka, "doubtful", json!({ "bounded": true }));
     save_position(&mut job, &json!({ "offset": 4, "last": { "offset": 3, "timestamp": OLD, "bytes": 9 } }));
