@@ -18,6 +18,7 @@ pub mod http;
 mod machine;
 mod memory;
 mod outbox;
+pub mod own_binary;
 mod peers;
 mod pending;
 mod probe;

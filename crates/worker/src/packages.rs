@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use squall_daemon::{Peers, Sha256};
+use squall_daemon::{Peers, Sha256, own_binary};
 use squall_proto::v1;
 use squall_proto::v1::blobs_client::BlobsClient;
 use squall_types::cluster::{BlobId, WorkerName};
@@ -22,8 +22,6 @@ use crate::token::TokenFile;
 const RETENTION: Duration = Duration::from_secs(600);
 /// The timeout for a master's response and for each chunk.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The running binary. The path stays valid after an upgrade has replaced the file.
-const OWN_BINARY: &str = "/proc/self/exe";
 
 /// The packages on a worker's disk. Cheap to clone.
 #[derive(Clone)]
@@ -189,12 +187,10 @@ impl Packages {
 
     /// Caches the running binary if it is the package `id`, which has `size` bytes. Returns `true` if it did.
     async fn copy_own_binary(&self, id: BlobId, size: u64) -> bool {
-        if !std::fs::metadata(OWN_BINARY).is_ok_and(|own| own.len() == size) {
-            return false;
-        }
+        let Some(binary) = own_binary::open_if(id, size).await else { return false };
 
         let this = self.clone();
-        let copied = tokio::task::spawn_blocking(move || this.copy(Path::new(OWN_BINARY), id)).await;
+        let copied = tokio::task::spawn_blocking(move || this.copy(binary, id)).await;
         match copied.map_err(io::Error::other).flatten() {
             Ok(()) => true,
             Err(error) => {
@@ -204,18 +200,12 @@ impl Packages {
         }
     }
 
-    /// Caches a local file as the package `id`. Leaves nothing behind if it has another hash.
-    fn copy(&self, from: &Path, id: BlobId) -> io::Result<()> {
+    /// Caches a local file that is the package `id`. Leaves nothing behind if that fails.
+    fn copy(&self, mut from: File, id: BlobId) -> io::Result<()> {
         let copy = self.folder.join(format!("{id}.copy"));
-        let store = || {
+        let mut store = || {
             let mut file = File::create(&copy)?;
-            io::copy(&mut File::open(from)?, &mut file)?;
-
-            let mut hash = Sha256::default();
-            read_into(&copy, &mut hash)?;
-            if BlobId::from_bytes(hash.finish()) != id {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is another program"));
-            }
+            io::copy(&mut from, &mut file)?;
             self.publish(id, &file, &copy)
         };
 
@@ -310,16 +300,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_local_file_with_the_right_hash_is_copied() {
+    async fn a_local_file_is_copied_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
         let packages = packages(dir.path());
         let binary = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(binary.path(), b"program").unwrap();
 
-        assert!(packages.copy(binary.path(), id_of(b"progran")).is_err());
+        assert!(packages.copy(File::open(dir.path()).unwrap(), id_of(b"program")).is_err());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 
-        packages.copy(binary.path(), id_of(b"program")).unwrap();
+        packages.copy(binary.reopen().unwrap(), id_of(b"program")).unwrap();
         let cached = packages.program(id_of(b"program")).await.unwrap();
         assert_eq!(std::fs::read(cached).unwrap(), b"program");
     }

@@ -1,12 +1,10 @@
 //! Runs the process that compiles a pipeline, in a folder that holds only the submitted files.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use squall_daemon::Sha256;
 use squall_types::Code;
-use squall_types::cluster::BlobId;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
@@ -24,7 +22,6 @@ pub(crate) struct Compiler {
     /// Set once the folders of an earlier process have been removed from `root`.
     cleaned: OnceCell<()>,
     permits: Semaphore,
-    own_package: OnceCell<(BlobId, u64)>,
     /// Held while a pipeline is stored, because a blob allows only one upload at a time.
     pub storing: Mutex<()>,
 }
@@ -35,9 +32,9 @@ pub(crate) struct Workspace<'a> {
     _permit: SemaphorePermit<'a>,
 }
 
-/// Returns the path of the running binary. On Linux it stays valid after an upgrade has replaced the file.
+/// Returns the path of the running binary.
 pub(crate) fn own_binary() -> Answer<PathBuf> {
-    if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe().map_err(failed) }
+    squall_daemon::own_binary::path().map_err(failed)
 }
 
 impl Compiler {
@@ -46,30 +43,8 @@ impl Compiler {
             root: data_dir.join("compile"),
             cleaned: OnceCell::new(),
             permits: Semaphore::new(CONCURRENCY),
-            own_package: OnceCell::new(),
             storing: Mutex::new(()),
         }
-    }
-
-    /// Returns the hash and the size of the running binary.
-    pub(crate) async fn own_package(&self) -> Answer<(BlobId, u64)> {
-        let hashing = async || {
-            let path = own_binary()?;
-            let hashed = tokio::task::spawn_blocking(move || hash_file(&path)).await;
-            hashed.map_err(io::Error::other).flatten().map_err(failed)
-        };
-        self.own_package.get_or_try_init(hashing).await.copied()
-    }
-
-    /// Opens the running binary if it is this package.
-    pub(crate) async fn open_if_own(&self, id: BlobId, size: u64) -> Option<tokio::fs::File> {
-        let file = std::fs::File::open(own_binary().ok()?).ok()?;
-
-        // Most packages differ in size, and are not worth the time that the hash takes.
-        if file.metadata().ok()?.len() != size {
-            return None;
-        }
-        (self.own_package().await.ok()?.0 == id).then(|| file.into())
     }
 
     /// Waits for a turn to compile, and creates an empty folder.
@@ -127,21 +102,6 @@ impl Workspace<'_> {
         };
         let next_step = "run `squall check FILE`; `squall submit` compiles it on your own machine instead";
         Err(Fault::new(tonic::Code::FailedPrecondition, COMPILER_FAILED, cause, next_step))
-    }
-}
-
-fn hash_file(path: &Path) -> io::Result<(BlobId, u64)> {
-    let mut file = std::fs::File::open(path)?;
-    let mut buffer = vec![0; 256 << 10];
-    let mut hash = Sha256::default();
-    let mut size = 0;
-    loop {
-        let read = file.read(&mut buffer)?;
-        if read == 0 {
-            return Ok((BlobId::from_bytes(hash.finish()), size));
-        }
-        hash.update(&buffer[..read]);
-        size += read as u64;
     }
 }
 

@@ -46,9 +46,8 @@ pub(super) fn server(feed: impl Feed, config: &Results, folder: PathBuf) -> Resu
         queries: config.queries as usize,
     };
 
-    // On Linux, this path stays valid after an upgrade has replaced the file.
-    let program = if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() };
-    Ok(Server::new(Arc::new(feed), Settings { limits, folder, program: program.map_err(failed)? }))
+    let program = squall_daemon::own_binary::path().map_err(failed)?;
+    Ok(Server::new(Arc::new(feed), Settings { limits, folder, program }))
 }
 
 /// Returns the service for the HTTP routes. It checks the tokens of their callers.

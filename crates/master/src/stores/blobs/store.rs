@@ -130,7 +130,7 @@ impl BlobStore {
         upload.resumed(offset).await
     }
 
-    /// Stores a package whose `contents` are on this machine.
+    /// Stores a package whose `contents` are on this machine. The caller has computed `id` from them.
     ///
     /// # Errors
     /// Fails as an [upload](Self::upload) does, or if the contents cannot be read.
@@ -140,7 +140,7 @@ impl BlobStore {
         size: u64,
         mut contents: impl AsyncRead + Unpin,
     ) -> Result<(), BlobError> {
-        let mut upload = self.upload(id, size, 0).await?;
+        let mut upload = self.upload(id, size, 0).await?.trusted();
         let mut chunk = BytesMut::with_capacity(COPY_CHUNK);
 
         while contents.read_buf(&mut chunk).await.map_err(BlobError::Disk)? > 0 {

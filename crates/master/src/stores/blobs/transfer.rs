@@ -14,13 +14,21 @@ pub struct Upload {
     size: u64,
     received: u64,
     hash: Sha256,
+    /// Whether the content is known to have its id, so that `hash` is not needed.
+    is_trusted: bool,
     /// Whether to keep the partial content when the upload is dropped.
     keep: bool,
 }
 
 impl Upload {
     pub(super) fn new(store: BlobStore, id: BlobId, size: u64) -> Self {
-        Self { store, id, size, received: 0, hash: Sha256::default(), keep: true }
+        Self { store, id, size, received: 0, hash: Sha256::default(), is_trusted: false, keep: true }
+    }
+
+    /// Skips the hash of the content.
+    pub(super) fn trusted(mut self) -> Self {
+        self.is_trusted = true;
+        self
     }
 
     /// Resumes at `offset`, after hashing the content before it.
@@ -53,7 +61,8 @@ impl Upload {
         }
         // Hash the chunk while the disk writes it.
         let writing = self.store.disk.write(part(self.id), self.received, data.clone());
-        let (written, ()) = tokio::join!(writing, async { self.hash.update(&data) });
+        let hashed = if self.is_trusted { &[] } else { &data[..] };
+        let (written, ()) = tokio::join!(writing, async { self.hash.update(hashed) });
         if let Err(error) = written {
             return Err(self.abandon(error).await);
         }
@@ -81,7 +90,7 @@ impl Upload {
 
     async fn publish(&mut self) -> Result<(), BlobError> {
         let found = BlobId::from_bytes(std::mem::take(&mut self.hash).finish());
-        if found != self.id {
+        if found != self.id && !self.is_trusted {
             self.discard().await;
             return Err(BlobError::Mismatch { wanted: self.id, found });
         }

@@ -138,8 +138,8 @@ pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Ans
     }
 
     // The package of a pipeline is the leader's binary, which the other masters usually run too.
-    if let Some(binary) = core.compiler.open_if_own(id, size).await {
-        return Ok(core.blobs.store(id, size, binary).await?);
+    if let Some(binary) = squall_daemon::own_binary::open_if(id, size).await {
+        return Ok(core.blobs.store(id, size, tokio::fs::File::from(binary)).await?);
     }
 
     let offset = core.blobs.received(id);

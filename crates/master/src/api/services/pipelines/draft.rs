@@ -191,7 +191,7 @@ impl Draft {
         let topology = read::topology(&compiled.description.to_string())?;
         let name = read::parsed("name", &topology.name)?;
 
-        let own = runtimes::own(core).await?;
+        let own = runtimes::own().await?;
         let existing = Existing::find(core, &name).await?;
         let (runtime, compiler) = match &existing {
             Some(it) if !request.upgrade => runtimes::pinned(&core.read(), &own, &it.topology)?,
@@ -282,7 +282,7 @@ impl Draft {
     async fn without_text(core: &Core, name: &TopologyName, delete_stale: bool) -> Answer<Self> {
         let existing = Existing::find(core, name).await?.ok_or_else(|| core.read().unknown_topology(name))?;
         let old = &existing.topology;
-        let own = runtimes::own(core).await?;
+        let own = runtimes::own().await?;
         let runtime = runtimes::newest(&core.read(), &own, &tags(old.shape().checked().topology()))?;
 
         // The update carries the values of rebalances over, so it starts from the submitted ones.

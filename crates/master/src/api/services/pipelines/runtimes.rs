@@ -18,9 +18,9 @@ use crate::stores::packages;
 const OTHER_RELEASE: Code = Code::new(5041);
 
 /// Describes the leader's own binary.
-pub(super) async fn own(core: &Core) -> Answer<Runtime> {
+pub(super) async fn own() -> Answer<Runtime> {
     Ok(Runtime {
-        package: core.compiler.own_package().await?.0,
+        package: squall_daemon::own_binary::package().await.map_err(failed)?.0,
         release: Line::lossy(env!("CARGO_PKG_VERSION")),
         platform: Line::lossy(&Platform::host().to_string()),
         is_trusted: true,
@@ -29,11 +29,11 @@ pub(super) async fn own(core: &Core) -> Answer<Runtime> {
 
 /// Stores and registers the leader's own binary, unless that has been done.
 pub(super) async fn store_own(core: &Arc<Core>) -> Answer<()> {
-    let (id, size) = core.compiler.own_package().await?;
+    let (id, size) = squall_daemon::own_binary::package().await.map_err(failed)?;
     let file = tokio::fs::File::open(own_binary()?).await.map_err(failed)?;
     packages::store(core, id, size, file).await?;
 
-    let own = own(core).await?;
+    let own = own().await?;
     if !core.read().runtimes().contains(&own) {
         core.decide(core.own(), RegistryCommand::RegisterRuntime(own).into()).await?;
     }
@@ -49,7 +49,7 @@ pub(super) async fn register(core: &Core, meta: ProposalMeta, package: BlobId) -
     }
 
     let platform = Line::lossy(&platform.to_string());
-    let runtime = Runtime { package, platform, is_trusted: false, ..own(core).await? };
+    let runtime = Runtime { package, platform, is_trusted: false, ..own().await? };
     core.decide(meta, RegistryCommand::RegisterRuntime(runtime).into()).await
 }
 
