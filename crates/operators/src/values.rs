@@ -59,3 +59,10 @@ impl IntoRow for Concatenated<'_> {
         row.copy(self.1);
     }
 }
+
+/// Returns a copy of a key that keeps no other memory alive.
+pub(crate) fn own_key(key: &[Value]) -> Box<[Value]> {
+    let mut key: Box<[Value]> = key.into();
+    Value::release_sparse_blocks(&mut key);
+    key
+}

@@ -65,6 +65,27 @@ impl<V: StateValue> MapState<V> {
         Ok(found)
     }
 
+    /// Returns the value of each of some entries, which must be in ascending order. That saves reads of files.
+    #[doc(hidden)]
+    pub fn get_ascending<'a>(
+        &self,
+        out: &mut impl Scope,
+        key: &[Value],
+        sorts: impl ExactSizeIterator<Item = &'a SortKey>,
+    ) -> Result<Vec<Option<V>>> {
+        let store = self.select(out, key, &[])?;
+        store.tree.prepare_get(&store.key)?;
+
+        let table = &store.tables[self.table];
+        let mut found = Vec::new();
+        found.resize_with(sorts.len(), || None);
+        store.tree.get_ascending(&store.key, sorts.map(|sort| &**sort), &mut |position, value| {
+            found[position] = (written_ms(value) > table.horizon_ms).then(|| decode(&table.name, value)).transpose()?;
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
     /// Inserts or replaces an entry.
     pub fn insert(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
         let store = self.select(out, key, sort)?;

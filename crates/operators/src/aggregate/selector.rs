@@ -27,6 +27,14 @@ enum Order {
     Frequency = 2,
 }
 
+/// A change of the copies of an argument.
+struct Change {
+    /// The argument's sort key in the forward order.
+    sort: SortKey,
+    argument: Value,
+    copies: i64,
+}
+
 /// One call's selection, with the table that has its arguments.
 pub(super) struct Selector<'a> {
     table: Arguments,
@@ -47,8 +55,10 @@ impl<'a> Selector<'a> {
             return Ok(());
         }
 
-        for (argument, copies) in pending {
-            self.add(argument, copies, out)?;
+        let changes = self.net(pending);
+        let stored = self.table.0.get_ascending(out, self.key, changes.iter().map(|change| &change.sort))?;
+        for (change, before) in changes.into_iter().zip(stored) {
+            self.add(change, before.unwrap_or(0), out)?;
         }
 
         if self.selection.count == 0 {
@@ -59,6 +69,24 @@ impl<'a> Selector<'a> {
             Some(position) => self.select_position(position as i64, out),
             None => self.select_mode(out),
         }
+    }
+
+    /// Sums the changes of each argument, and sorts them, so that neighbours share reads and cache lines.
+    fn net(&self, pending: Vec<(Value, i64)>) -> Vec<Change> {
+        let change =
+            |(argument, copies)| Change { sort: self.sort_key(Order::Forward, &argument, 0), argument, copies };
+        let mut changes = Vec::from_iter(pending.into_iter().map(change));
+        changes.sort_unstable_by(|a, b| a.sort.cmp(&b.sort));
+
+        changes.dedup_by(|next, kept| {
+            let is_same = next.sort == kept.sort;
+            if is_same {
+                kept.copies += next.copies;
+            }
+            is_same
+        });
+        changes.retain(|change| change.copies != 0);
+        changes
     }
 
     /// Returns the first part of the sort keys in an order. It is negative, unlike the slots that share the table.
@@ -138,9 +166,8 @@ impl<'a> Selector<'a> {
         self.table.replace(self.key, sort, before, after, out)
     }
 
-    fn add(&mut self, argument: Value, copies: i64, out: &mut Collector<'_>) -> Result {
-        let sort = self.sort_key(Order::Forward, &argument, 0);
-        let before = self.table.0.get(out, self.key, &sort)?.unwrap_or(0);
+    /// Applies a change to an argument that has `before` copies.
+    fn add(&mut self, Change { sort, argument, copies }: Change, before: i64, out: &mut Collector<'_>) -> Result {
         let after = before + copies;
         self.write(&sort, before, after, out)?;
         self.selection.count += copies;

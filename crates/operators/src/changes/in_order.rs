@@ -1,9 +1,12 @@
 //! `OVER` for rows that are emitted once, in the order of their event time or their arrival.
 //!
-//! The state has the rows that later frames can reach. Reading them all for each watermark would cost a busy key as much
-//! as its frame, so a large partition also stays in memory, with the state of its aggregates.
+//! The state has the rows that wait for the watermark, and those that later frames can reach. Reading them for each
+//! watermark would cost a key as much as its frame. A partition that is in use therefore also stays in memory, with the
+//! state of its aggregates, and its stored rows are only written.
 
+use std::collections::BTreeMap;
 use std::iter::repeat_n;
+use std::mem;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -14,13 +17,18 @@ use squall_state::IndexMemory;
 
 use super::Output;
 use super::frames::{Pass, Past, emit_results};
-use super::partition::{Entry, Partitions, sort_key};
+use super::partition::{Entry, Net, Partitions, decode, sort_key};
 use super::pending::row_bytes;
 use crate::expiry;
 use crate::transform::timestamp;
+use crate::values::own_key;
 
-/// A partition stays in memory if reading it again would take more rows and arguments than this.
+/// A partition is large if reading it again would take more rows and arguments than this.
 const MAX_REREAD: usize = 64;
+/// The small partitions leave the memory each time this many partitions have entered it.
+const MAX_NEW_PARTITIONS: usize = 16_384;
+/// The assumed memory of an entry of a map.
+const ENTRY_BYTES: usize = 64;
 /// The assumed memory of one argument in the state of one aggregate.
 pub(super) const ARGUMENT_BYTES: usize = 96;
 
@@ -41,6 +49,11 @@ pub(super) struct Progress {
 /// Returns a row's time, which is its first sort key.
 pub(super) fn time_of(row: &[Value]) -> i64 {
     row[0].as_timestamp().map_or(i64::MIN, Timestamp::micros)
+}
+
+/// Like [`time_of`], for an encoded row.
+pub(super) fn encoded_time(sort: &SortKey) -> i64 {
+    sort.reader().ordered(false).map_or(i64::MIN, |time| time_of(&[time]))
 }
 
 /// The rows before the current one that the calls can read.
@@ -94,7 +107,9 @@ struct Loaded {
     /// The number of arguments of earlier rows with which the pass began.
     inherited: usize,
     pass: Pass,
-    /// The memory of the inherited arguments and the first `charged` rows, once the partition has been kept.
+    /// The copies of each stored row that has not been processed, if they are known.
+    waiting: Option<BTreeMap<SortKey, i64>>,
+    /// The memory of the inherited arguments, the waiting rows and the first `charged` rows, once the partition has been kept.
     memory: Option<IndexMemory>,
     charged: usize,
     /// With a time to live, the time at which all stored rows were last written.
@@ -108,6 +123,7 @@ impl Loaded {
             forgotten: 0,
             inherited: past.arguments(),
             pass: Pass::new(over, past.clone(), true),
+            waiting: None,
             memory: None,
             charged: 0,
             renewed: None,
@@ -119,16 +135,26 @@ impl Loaded {
         &self.rows[self.forgotten..]
     }
 
-    /// Returns `true` if the partition is large, and not mostly forgotten. Reading it again then frees the forgotten
-    /// rows, and costs no more than processing them did.
-    fn is_worth_keeping(&self) -> bool {
-        let size = self.stored().len() + self.inherited;
-        size > MAX_REREAD && self.forgotten <= size
+    /// Returns the number of rows and arguments that reading the partition again would take.
+    fn size(&self) -> usize {
+        self.stored().len() + self.inherited
+    }
+
+    /// Frees the forgotten rows if they are the most. Starting a new pass then costs no more than processing them did.
+    fn compact(&mut self, over: &OverWindow, past: &Past) {
+        if self.forgotten > self.size().max(MAX_REREAD / 4) {
+            let rows = self.rows.split_off(self.forgotten);
+            *self = Self { rows, waiting: self.waiting.take(), renewed: self.renewed, ..Self::new(over, past) };
+        }
     }
 
     /// Reserves memory for the new rows. Returns `false` if too little is free.
     fn charge(&mut self, calls: usize, out: &mut Collector<'_>) -> bool {
-        let mut bytes = if self.memory.is_none() { self.inherited * ARGUMENT_BYTES } else { 0 };
+        let mut bytes = 0;
+        if self.memory.is_none() {
+            bytes += size_of::<Self>() + (self.inherited + calls) * ARGUMENT_BYTES;
+            bytes += self.waiting.iter().flatten().map(|(sort, _)| ENTRY_BYTES + sort.len()).sum::<usize>();
+        }
         for row in &self.rows[self.charged..] {
             bytes += size_of_val(row) + row_bytes(row) + calls * ARGUMENT_BYTES;
         }
@@ -148,7 +174,9 @@ pub(super) struct InOrder {
     progress: ValueState<Progress>,
     /// If the store expires the rows, the longest time for which those in use may remain unwritten.
     renewal: Option<Duration>,
-    large: HashMap<Box<[Value]>, Loaded>,
+    kept: HashMap<Box<[Value]>, Box<Loaded>>,
+    /// The number of partitions that were read from the state since the small ones last left `kept`.
+    new_partitions: usize,
 }
 
 impl InOrder {
@@ -165,8 +193,36 @@ impl InOrder {
             partitions,
             progress,
             renewal: ttl.map(|ttl| ROW_GRACE.min(ttl / RENEWALS_PER_TTL)),
-            large: HashMap::new(),
+            kept: HashMap::new(),
+            new_partitions: 0,
         }
+    }
+
+    /// Stores rows until the partition advances. `last` is the time of its last processed row.
+    pub fn add(&mut self, key: &[Value], rows: Net, last: Option<i64>, out: &mut Collector<'_>) -> Result {
+        let follows = last.is_some() && rows.first().map(encoded_time) > last && !rows.has_removals();
+        if !follows {
+            self.kept.remove(key);
+        }
+
+        // The waiting rows are unknown while they change, so that an error cannot leave them half updated.
+        let Some(loaded) = self.kept.get_mut(key) else { return self.partitions.add(key, &rows, out) };
+        let Some(mut waiting) = loaded.waiting.take() else { return self.partitions.add(key, &rows, out) };
+
+        let mut bytes = 0;
+        for (sort, added) in rows.into_changes() {
+            let stored = waiting.get(&sort).copied();
+            let copies = stored.unwrap_or(0) + added;
+            self.partitions.0.replace(out, key, &sort, stored.is_some(), Some(&copies))?;
+
+            bytes += ENTRY_BYTES + sort.len();
+            waiting.insert(sort, copies);
+        }
+
+        if loaded.memory.as_mut().is_some_and(|memory| memory.grow(bytes)) {
+            loaded.waiting = Some(waiting);
+        }
+        Ok(())
     }
 
     /// Emits the rows of a partition that are before `until`, and forgets those that no later frame can reach. Returns
@@ -182,16 +238,12 @@ impl InOrder {
         let last = self.progress.get(out, key)?.and_then(|progress| progress.last);
 
         // The partition is out of the map while it changes, so that an error cannot leave it half updated.
-        let kept = if self.large.is_empty() { None } else { self.large.remove(key) };
-        let start = match (&kept, last) {
-            (Some(_), Some(last)) => self.position(last + 1),
-            _ => SortKey::new(),
-        };
-        let entries = self.partitions.load(&self.unlimited, key, &start..&end, out)?;
+        let (kept_key, mut kept) = self.kept.remove_entry(key).filter(|_| last.is_some()).unzip();
+        let ready = self.take_ready(key, kept.as_deref_mut().zip(last), &end, out)?;
 
-        let mut past = self.progress.get_mut(out, key)?.map_or_default(|it| std::mem::take(&mut it.past));
-        let mut loaded = kept.filter(|_| last.is_some()).unwrap_or_else(|| Loaded::new(&self.over, &past));
-        for Entry { row, copies } in entries.into_values() {
+        let mut past = self.progress.get_mut(out, key)?.map_or_default(|it| mem::take(&mut it.past));
+        let mut loaded = kept.unwrap_or_else(|| Box::new(Loaded::new(&self.over, &past)));
+        for Entry { row, copies } in ready {
             loaded.rows.extend(repeat_n(row, copies as usize));
         }
 
@@ -208,21 +260,69 @@ impl InOrder {
         let next = if self.over.by_arrival { after_last } else { floor.max(after_last) };
         self.forget(key, &mut loaded, next, &mut past, out)?;
 
+        loaded.compact(&self.over, &past);
+
         let has_rows = !loaded.stored().is_empty();
-        if self.reach.is_only_time && !has_rows && self.reach.micros > 0 {
+        let is_over = self.reach.is_only_time && !has_rows && self.reach.micros > 0;
+        if is_over {
             self.progress.remove(out, key)?;
         } else {
             self.progress.insert(out, key, Progress { last, past })?;
         }
         self.renew(key, &mut loaded, out)?;
-        if loaded.is_worth_keeping() {
-            self.keep(key, loaded, out);
+
+        let waiting = self.first_waiting(key, &mut loaded, end, out)?;
+        if !is_over {
+            self.new_partitions += usize::from(kept_key.is_none());
+            self.keep(kept_key.unwrap_or_else(|| own_key(key)), loaded, out);
         }
 
-        let waiting = self.partitions.0.scan(out, key, end.., 1)?.pop();
-        let waiting = waiting.and_then(|(sort, _)| sort.reader().ordered(false)?.as_timestamp()).map(Timestamp::micros);
         let expiry = last.filter(|_| self.reach.is_only_time && has_rows).map(|last| last + self.reach.micros);
         Ok(waiting.or(expiry.filter(|at| *at >= until)))
+    }
+
+    /// Returns the stored rows before `end`, except for the processed ones of a partition that is in memory. That comes
+    /// with the time of its last.
+    fn take_ready(
+        &self,
+        key: &[Value],
+        kept: Option<(&mut Loaded, i64)>,
+        end: &SortKey,
+        out: &mut Collector<'_>,
+    ) -> Result<Vec<Entry>> {
+        let start = match kept {
+            Some((Loaded { waiting: Some(waiting), .. }, _)) => {
+                let mut ready = Vec::new();
+                while let Some(first) = waiting.first_entry().filter(|first| first.key() < end) {
+                    let (sort, copies) = first.remove_entry();
+                    ready.push(Entry { row: decode(&self.over, &sort).collect(), copies });
+                }
+                return Ok(ready);
+            }
+            Some((_, last)) => self.position(last + 1),
+            None => SortKey::new(),
+        };
+        Ok(self.partitions.load(&self.unlimited, key, &start..end, out)?.into_values().collect())
+    }
+
+    /// Returns the time of a partition's first row from `end` on. It also remembers those rows if they are few.
+    fn first_waiting(
+        &self,
+        key: &[Value],
+        loaded: &mut Loaded,
+        end: SortKey,
+        out: &mut Collector<'_>,
+    ) -> Result<Option<i64>> {
+        if let Some(waiting) = &loaded.waiting {
+            return Ok(waiting.keys().next().map(encoded_time));
+        }
+
+        let waiting = self.partitions.0.scan(out, key, end.., MAX_REREAD)?;
+        let first = waiting.first().map(|(sort, _)| encoded_time(sort));
+        if waiting.len() < MAX_REREAD && waiting.iter().all(|(_, copies)| *copies > 0) {
+            loaded.waiting = Some(waiting.into_iter().collect());
+        }
+        Ok(first)
     }
 
     /// Returns the sort key before all rows of a time.
@@ -251,7 +351,7 @@ impl InOrder {
             for row in copies {
                 past.forget(&self.over, row);
             }
-            self.partitions.0.remove(out, key, &sort_key(&self.over, &copies[0]))?;
+            self.partitions.0.replace(out, key, &sort_key(&self.over, &copies[0]), true, None)?;
             excess -= copies.len();
             loaded.forgotten += copies.len();
         }
@@ -273,12 +373,17 @@ impl InOrder {
         Ok(())
     }
 
-    fn keep(&mut self, key: &[Value], mut loaded: Loaded, out: &mut Collector<'_>) {
+    fn keep(&mut self, key: Box<[Value]>, mut loaded: Box<Loaded>, out: &mut Collector<'_>) {
+        // The partitions that are still in use are loaded again.
+        if self.new_partitions >= MAX_NEW_PARTITIONS {
+            self.kept.retain(|_, kept| kept.size() > MAX_REREAD);
+            self.new_partitions = 0;
+        }
+
         if loaded.charge(self.over.calls.len(), out) {
-            self.large.insert(key.into(), loaded);
-        } else {
-            // The partitions that are still in use are loaded again.
-            self.large = HashMap::new();
+            self.kept.insert(key, loaded);
+        } else if loaded.size() > MAX_REREAD {
+            self.kept = HashMap::new();
         }
     }
 }

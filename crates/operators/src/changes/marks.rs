@@ -13,6 +13,7 @@ use super::frames::{Past, are_peers};
 use super::in_order::ARGUMENT_BYTES;
 use super::partition::{Entries, order_key, rows};
 use super::pending::row_bytes;
+use crate::values::own_key;
 
 /// The least number of rows between two marks.
 const SPACING: usize = 32;
@@ -81,9 +82,7 @@ impl Marks {
             // The partitions that are still in use get new marks.
             self.0 = HashMap::new();
         } else if !marked.marks.is_empty() {
-            let mut key: Box<[Value]> = key.into();
-            Value::release_sparse_blocks(&mut key);
-            self.0.insert(key, marked);
+            self.0.insert(own_key(key), marked);
         }
     }
 }

@@ -14,9 +14,9 @@ use super::candidates::Candidates;
 use super::collected::Collected;
 use super::frames::{Pass, Past, emit_results};
 use super::gathered::Gathered;
-use super::in_order::{InOrder, Progress, ROW_GRACE, time_of};
+use super::in_order::{InOrder, Progress, ROW_GRACE, encoded_time, time_of};
 use super::marks::{Marks, Start};
-use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
+use super::partition::{Entries, Entry, Net, Partitions, cut, decode, rows, sort_key};
 use super::top::Top;
 use super::{Output, Pace};
 use crate::allowance::Added;
@@ -153,27 +153,35 @@ impl OverBolt {
     }
 
     fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
-        let State { partitions, progress, timers } = self.state;
+        let State { progress, timers, .. } = self.state;
         let over = Arc::clone(&self.over);
         let key = changes.key;
         self.touch(changes.group, key, out)?;
 
-        let mut net = Entries::new();
         let known = if over.by_arrival || over.mode == OverMode::InOrder { progress.get(out, key)? } else { None };
         let (mut last, mut next) = known.map_or_else(Default::default, |known| (known.last, known.past.ranks));
         next.advance(false);
         if next.exceed(over.limit) {
             return Ok(());
         }
+
+        let processed = last;
+        let mut encoded = Vec::new();
         for (row, weight) in changes.iter() {
-            let mut row = row.to_vec();
-            if over.by_arrival {
-                // Rows that were read together have one time. Distinct times keep their order.
-                let time = last.map_or(time_of(&row), |last| time_of(&row).max(last + 1));
-                (row[0], last) = (timestamp(time), Some(time));
+            if !over.by_arrival {
+                encoded.push((sort_key(&over, row), weight));
+                continue;
             }
-            net.entry(sort_key(&over, &row)).or_insert(Entry { row, copies: 0 }).copies += weight;
+
+            // Rows that were read together have one time. Distinct times keep their order.
+            let time = last.map_or(time_of(row), |last| time_of(row).max(last + 1));
+            let mut row = row.to_vec();
+            row[0] = timestamp(time);
+            last = Some(time);
+            encoded.push((sort_key(&over, &row), weight));
         }
+
+        let net = Net::of(encoded);
         if over.by_arrival && over.mode != OverMode::InOrder {
             progress.get_or_insert_with(out, key, Progress::default)?.last = last;
         }
@@ -185,10 +193,11 @@ impl OverBolt {
                 timers.set(out, key, Timestamp::from_micros(event_time(&key[window])? + offset + 1))?;
             }
             OverMode::InOrder => {
-                partitions.add(key, &net, out)?;
-                match net.values().next() {
+                let first = net.first().map(encoded_time);
+                self.in_order.add(key, net, processed, out)?;
+                match first {
                     _ if over.by_arrival => self.advance(key, i64::MAX, out)?,
-                    Some(first) => timers.set(out, key, Timestamp::from_micros(time_of(&first.row) + 1))?,
+                    Some(first) => timers.set(out, key, Timestamp::from_micros(first + 1))?,
                     None => {}
                 }
             }
@@ -197,10 +206,10 @@ impl OverBolt {
     }
 
     /// Adds changes to a partition, and emits those of its results.
-    fn revise(&mut self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
+    fn revise(&mut self, key: &[Value], changes: Net, out: &mut Collector<'_>) -> Result {
         let partitions = self.state.partitions;
-        let Some(first) = changes.values().find(|change| change.copies != 0) else { return Ok(()) };
-        let mut marked = self.marks.take(&self.over, key, &first.row);
+        let Some(first) = changes.first() else { return Ok(()) };
+        let mut marked = self.marks.take(&self.over, key, &Vec::from_iter(decode(&self.over, first)));
         let start = marked.start();
 
         let before = partitions.load(&self.over, key, &start.sort.., out)?;
@@ -220,7 +229,7 @@ impl OverBolt {
     }
 
     /// Adds changes to a partition whose results are emitted later.
-    fn store(&self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
+    fn store(&self, key: &[Value], changes: Net, out: &mut Collector<'_>) -> Result {
         let partitions = self.state.partitions;
         if self.over.limit.is_none() || self.has_removals() {
             return partitions.add(key, &changes, out);

@@ -22,6 +22,44 @@ pub(super) struct Entry {
 
 pub(super) type Entries = BTreeMap<SortKey, Entry>;
 
+/// Changes of the copies of encoded rows, in the order of the rows. None is zero.
+pub(super) struct Net(Vec<(SortKey, i64)>);
+
+impl Net {
+    /// Sums the changes of equal rows.
+    pub fn of(mut changes: Vec<(SortKey, i64)>) -> Self {
+        changes.sort_unstable();
+        changes.dedup_by(|(sort, copies), (kept, sum)| {
+            let is_same = sort == kept;
+            if is_same {
+                *sum += *copies;
+            }
+            is_same
+        });
+
+        changes.retain(|(_, copies)| *copies != 0);
+        Self(changes)
+    }
+
+    /// Returns the first row.
+    pub fn first(&self) -> Option<&SortKey> {
+        self.0.first().map(|(sort, _)| sort)
+    }
+
+    pub fn has_removals(&self) -> bool {
+        self.0.iter().any(|(_, copies)| *copies < 0)
+    }
+
+    pub fn into_changes(self) -> Vec<(SortKey, i64)> {
+        self.0
+    }
+}
+
+fn entry(over: &OverWindow, (sort, copies): (SortKey, i64)) -> (SortKey, Entry) {
+    let row = decode(over, &sort).collect();
+    (sort, Entry { row, copies })
+}
+
 /// Encodes a whole row. Its other columns break ties in ascending order.
 pub(super) fn sort_key(over: &OverWindow, row: &[Value]) -> SortKey {
     encode(over, row, SortKey::with_room_for(row))
@@ -91,10 +129,7 @@ impl Partitions {
         loop {
             let stored = self.0.scan(out, key, (start, range.end_bound().cloned()), page)?;
             let last = stored.last().filter(|_| stored.len() == page).map(|(sort, _)| sort.clone());
-            for (sort, copies) in stored.into_iter().filter(|(_, copies)| *copies > 0) {
-                let row = decode(over, &sort).collect();
-                entries.insert(sort, Entry { row, copies });
-            }
+            entries.extend(stored.into_iter().filter(|(_, copies)| *copies > 0).map(|stored| entry(over, stored)));
             match (cut(over, &mut entries), last) {
                 (false, Some(last)) => (start, page) = (Excluded(last), 2 * page),
                 _ => return Ok(entries),
@@ -114,10 +149,10 @@ impl Partitions {
     }
 
     /// Adds to the copies of each row.
-    pub fn add(self, key: &[Value], changes: &Entries, out: &mut Collector<'_>) -> Result {
-        for (sort, change) in changes.iter().filter(|(_, change)| change.copies != 0) {
-            let stored = self.0.get(out, key, sort)?;
-            let copies = stored.unwrap_or(0) + change.copies;
+    pub fn add(self, key: &[Value], changes: &Net, out: &mut Collector<'_>) -> Result {
+        let stored = self.0.get_ascending(out, key, changes.0.iter().map(|(sort, _)| sort))?;
+        for ((sort, change), stored) in changes.0.iter().zip(stored) {
+            let copies = stored.unwrap_or(0) + change;
             self.0.replace(out, key, sort, stored.is_some(), (copies != 0).then_some(&copies))?;
         }
         Ok(())
@@ -130,9 +165,10 @@ impl Partitions {
         over: &OverWindow,
         key: &[Value],
         stored: &Entries,
-        mut added: Entries,
+        added: Net,
         out: &mut Collector<'_>,
     ) -> Result<Entries> {
+        let mut added = Entries::from_iter(added.0.into_iter().map(|change| entry(over, change)));
         for (sort, entry) in stored {
             added.entry(sort.clone()).and_modify(|it| it.copies += entry.copies).or_insert_with(|| entry.clone());
         }

@@ -158,6 +158,11 @@ impl Task {
                 let found = found.iter().map(|(sort, value)| (sort.reader().int().unwrap(), value));
                 let expected = model.maps.range((number, at + 1)..=(number, at + 50)).take(4);
                 assert!(found.eq(expected.map(|((_, at), value)| (*at, value))));
+
+                let places = Vec::from_iter((at - 60..at + 60).step_by(1 + at.unsigned_abs() as usize % 7));
+                let sorts = Vec::from_iter(places.iter().map(|at| SortKey::new().int(*at)));
+                let found = self.maps.get_ascending(out, key, sorts.iter()).unwrap();
+                assert!(found.iter().map(Option::as_ref).eq(places.iter().map(|at| model.maps.get(&(number, *at)))));
             }
             13 => {
                 for (sort, value) in self.maps.scan(out, key, .., random.below(4) as usize).unwrap() {

@@ -20,17 +20,56 @@ const LARGE_PARTITION_BYTES: usize = 64 << 10;
 impl Tree {
     /// Calls `found` with a key's value, if it has one. The value may have expired.
     pub fn get(&self, key: &[u8], found: &mut dyn FnMut(&[u8]) -> Result) -> Result {
+        self.find(key, &mut [], found)
+    }
+
+    /// Like [`get`](Self::get), for ascending sort keys of one partition. Neighbours share the read of a block. `found`
+    /// also gets the position of the sort key.
+    pub fn get_ascending<'a>(
+        &self,
+        partition: &[u8],
+        sorts: impl ExactSizeIterator<Item = &'a [u8]>,
+        found: &mut dyn FnMut(usize, &[u8]) -> Result,
+    ) -> Result {
+        let mut cursors = Vec::new();
+        cursors.resize_with(if sorts.len() > 1 { self.runs.len() } else { 0 }, || None);
+
+        let mut key = partition.to_vec();
+        for (position, sort) in sorts.enumerate() {
+            key.truncate(partition.len());
+            key.extend_from_slice(sort);
+            self.find(&key, &mut cursors, &mut |value| found(position, value))?;
+        }
+        Ok(())
+    }
+
+    /// Looks up a key. `cursors` keeps the place in each of the first runs for a greater key.
+    #[inline]
+    fn find<'a>(
+        &'a self,
+        key: &[u8],
+        cursors: &mut [Option<Cursor<'a>>],
+        found: &mut dyn FnMut(&[u8]) -> Result,
+    ) -> Result {
         self.reads.update(|reads| reads + 1);
         if let Some(value) = self.buffers().find_map(|buffer| buffer.get(key)) {
             return value.map_or(Ok(()), found);
         }
         let (hash, mut has_read_disk) = (self.warm_filters(key), false);
-        for run in &self.runs {
+        for (number, run) in self.runs.iter().enumerate() {
             if !run.may_contain(key, hash)? {
                 continue;
             }
-            let cursor = self.seek(run, key)?;
-            if cursor.has_read_disk && !std::mem::replace(&mut has_read_disk, true) {
+
+            let mut single = None;
+            let cursor = match cursors.get_mut(number).unwrap_or(&mut single) {
+                Some(cursor) => {
+                    cursor.skip_to(key)?;
+                    cursor
+                }
+                place => place.insert(self.seek(run, key)?),
+            };
+            if std::mem::take(&mut cursor.has_read_disk) && !std::mem::replace(&mut has_read_disk, true) {
                 self.disk_reads.update(|reads| reads + 1);
             }
             if cursor.key() == Some(key) {
