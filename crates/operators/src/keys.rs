@@ -239,7 +239,9 @@ impl IntNumbers {
 fn map_keys(columns: &[Arc<Vector>], mut number_of: impl FnMut(&[Value]) -> u32) -> Vec<u32> {
     let rows = columns.first().map_or(0, |column| column.rows());
     let codes = Codes::of(columns, rows);
-    if let ([column], None) = (columns, &codes) {
+    if codes.is_none()
+        && let [column] = columns
+    {
         let mut numbers = Vec::with_capacity(rows);
         column.for_each(|_, value| numbers.push(number_of(slice::from_ref(value))));
         return numbers;
@@ -284,7 +286,9 @@ impl Codes {
                     let span = usize::try_from(numbers.iter().max()?.checked_sub(least)?).ok()?;
                     codes.extend(span + 1, numbers.iter().map(|number| (number - least) as u32))?;
                 }
-                Data::Floats(_) | Data::Timestamps(_) | Data::Texts(_) | Data::Values(_) => return None,
+                Data::Floats(_) | Data::Timestamps(_) | Data::Texts(_) | Data::Lists(_) | Data::Values(_) => {
+                    return None;
+                }
             }
             if let Some(nulls) = column.mask() {
                 codes.extend(2, nulls.iter().map(|is_null| u32::from(*is_null)))?;

@@ -193,6 +193,12 @@ impl LateRows {
         out.row_watermark()
     }
 
+    /// Counts rows that the input tuple carries, and that are on time.
+    #[doc(hidden)]
+    pub fn count_carried(&mut self, rows: usize) {
+        self.tally.rows += rows as u64;
+    }
+
     /// Drops a row with these fields and the event time `at`. The call's other output is kept.
     #[cold]
     pub fn drop_row(

@@ -19,7 +19,7 @@ pub(super) fn with_nulls(present: &Vector, levels: &[i16]) -> Vector {
             let indexes = spread(indexes, levels, &(entries.len() as u32 - 1));
             return Vector::new(Data::Dictionary { entries: Arc::clone(entries), indexes });
         }
-        Data::Constant(..) | Data::Values(_) => {
+        Data::Constant(..) | Data::Lists(_) | Data::Values(_) => {
             let mut rows = 0..present.rows();
             let mut next = || rows.next().map_or_default(|row| present.value(row));
             return levels.iter().map(|level| if *level == 0 { Value::Null } else { next() }).collect();

@@ -5,7 +5,7 @@
 
 use squall::{Collector, StreamHandle, Value};
 use squall_sql::physical::{Aggregate, Aggregation, Item};
-use squall_types::vector::{Block, Vector};
+use squall_types::vector::{Block, Data, Vector};
 
 use super::distinct::DistinctValues;
 use super::partial_state::State;
@@ -17,8 +17,8 @@ use crate::values::Values;
 
 /// The groups may take about this much memory. That bounds the pause at a barrier.
 const MAX_BYTES: usize = 12 << 20;
-/// The memory of the groups of a run without checkpoints, whose results wait for the end of its input.
-const MAX_FINAL_BYTES: usize = 48 << 20;
+/// The memory of the groups while a source reads a backlog, or while results wait for the end of input.
+const MAX_BULK_BYTES: usize = 48 << 20;
 /// Each emitted group has a fixed cost. Beyond this many distinct values for each, that cost no longer matters, and a larger
 /// set would only miss the CPU's cache.
 const VALUES_PER_GROUP: usize = 20;
@@ -53,6 +53,21 @@ impl Strided<'_> {
             return bytes;
         }
 
+        if aggregate.is_regression()
+            && let Data::Lists(pairs) = arguments.data()
+            && let [y, x] = pairs.columns()
+        {
+            let number = |values: &Vector, row| values.get(row).as_f64().unwrap_or(f64::NAN).to_le_bytes();
+            for (row, group) in groups.iter().enumerate() {
+                if !arguments.mask().is_some_and(|nulls| nulls[row])
+                    && let State::Numbers(numbers) = &mut states[*group as usize * stride]
+                {
+                    numbers.extend_from_slice([number(y, row), number(x, row)].as_flattened());
+                }
+            }
+            return groups.len() * 2 * size_of::<f64>();
+        }
+
         arguments.for_each(
             #[inline(always)]
             |row, argument| bytes += states[groups[row] as usize * stride].add(argument),
@@ -78,8 +93,11 @@ pub(super) struct Combiner {
     others: Vec<(usize, Aggregate)>,
     states: Vec<State>,
     rows: usize,
-    /// An upper bound on the memory of the arguments, counts and states.
+    /// The memory of the first arguments, the counts and the empty states.
     bytes: usize,
+    /// An upper bound on the memory that the states have added.
+    retained: usize,
+    has_blocks: bool,
 }
 
 impl Combiner {
@@ -110,6 +128,8 @@ impl Combiner {
             states: Vec::new(),
             rows: 0,
             bytes: 0,
+            retained: 0,
+            has_blocks: false,
         }
     }
 
@@ -121,17 +141,28 @@ impl Combiner {
         self.rows
     }
 
+    /// Returns `true` if some rows came as a block, which means that their source reads many at once.
+    pub fn has_blocks(&self) -> bool {
+        self.has_blocks
+    }
+
     /// Returns `true` if the groups must be emitted now.
     #[inline]
     pub fn is_full(&self, pace: Pace) -> bool {
-        let bytes = self.keys.bytes() + self.distinct.bytes() + self.bytes;
+        let groups = self.keys.bytes() + self.bytes;
+        let arguments = self.distinct.bytes() + self.retained;
         if pace == Pace::AtEnd {
-            return bytes >= MAX_FINAL_BYTES;
+            return groups + arguments >= MAX_BULK_BYTES;
+        }
+        if self.distinct.len() >= MIN_VALUES.max(self.groups() * VALUES_PER_GROUP) {
+            return true;
         }
 
-        self.groups() >= MAX_GROUPS
-            || bytes >= MAX_BYTES
-            || self.distinct.len() >= MIN_VALUES.max(self.groups() * VALUES_PER_GROUP)
+        // A further group can save the lookups and changes of many rows, while a further argument saves nothing.
+        if self.has_blocks && pace == Pace::EachCheckpoint {
+            return groups >= MAX_BULK_BYTES || arguments >= MAX_BYTES;
+        }
+        self.groups() >= MAX_GROUPS || groups + arguments >= MAX_BYTES
     }
 
     /// Adds a row. Returns `false`, and adds nothing, if the row cannot be combined.
@@ -154,7 +185,7 @@ impl Combiner {
         }
 
         for (state, (column, _)) in self.states[group * self.others.len()..].iter_mut().zip(&self.others) {
-            self.bytes += state.add(row.get(*column));
+            self.retained += state.add(row.get(*column));
         }
 
         self.distinct.add(group, &values);
@@ -167,6 +198,7 @@ impl Combiner {
             return false;
         }
 
+        self.has_blocks = true;
         let columns = block.columns();
         let mut known = self.keys.len();
         let groups = self.keys.numbers(&columns[..self.key_width]);
@@ -184,7 +216,7 @@ impl Combiner {
 
         for (position, (column, aggregate)) in self.others.iter().enumerate() {
             let states = Strided { states: &mut self.states[position..], stride: self.others.len(), groups: &groups };
-            self.bytes += states.add(aggregate, &columns[*column]);
+            self.retained += states.add(aggregate, &columns[*column]);
         }
 
         self.distinct.add_block(&groups, block);
@@ -258,5 +290,7 @@ impl Combiner {
         self.distinct.clear();
         self.rows = 0;
         self.bytes = 0;
+        self.retained = 0;
+        self.has_blocks = false;
     }
 }

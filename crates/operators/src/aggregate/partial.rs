@@ -14,12 +14,16 @@ use squall_types::{ComponentId, StreamId};
 use super::combiner::Combiner;
 use crate::builtin::Builtin;
 use crate::changes::Pace;
+use crate::precompute::unpack;
 use crate::setup::Planned;
 use crate::transform::Transformer;
 use crate::values::Values;
 
-/// If a flush of at least this many rows does not halve their number, combining costs more than it saves.
+/// A flush of at least this many rows shows whether combining costs more than it saves.
 const MIN_SAMPLE: usize = 1_024;
+/// It does if more than this percentage of the rows remain. Those of a block are much cheaper to combine.
+const MAX_REMAINING_ROWS: usize = 50;
+const MAX_REMAINING_BLOCK_ROWS: usize = 90;
 /// The bolt then passes on this many rows for each row of that flush, before it tries again.
 const BYPASS_FACTOR: usize = 32;
 
@@ -53,7 +57,8 @@ pub(crate) struct PartialBolt {
 impl PartialBolt {
     fn emit_groups(&mut self, out: &mut Collector<'_>) {
         let rows = self.combiner.rows();
-        if rows >= MIN_SAMPLE && 2 * self.combiner.groups() > rows {
+        let percent = if self.combiner.has_blocks() { MAX_REMAINING_BLOCK_ROWS } else { MAX_REMAINING_ROWS };
+        if rows >= MIN_SAMPLE && 100 * self.combiner.groups() > percent * rows {
             self.bypass = BYPASS_FACTOR * rows;
         }
 
@@ -133,13 +138,13 @@ impl Builtin for PartialBolt {
                 continue;
             };
 
-            match Block::unpack(packed) {
-                Some(block) => {
+            match unpack(packed) {
+                Ok(block) => {
                     self.add_block(&block, out);
                     rows.count_carried(block.rows().saturating_sub(1));
                     rows.done(Ok(()));
                 }
-                None => rows.done(Err("the columns that a row carries are malformed".into())),
+                Err(error) => rows.done(Err(error)),
             }
         }
     }

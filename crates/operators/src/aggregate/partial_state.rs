@@ -2,6 +2,8 @@
 //!
 //! It loses nothing, so a result does not depend on where the rows were cut into parts.
 
+use std::slice;
+
 use squall::Value;
 use squall_sql::physical::{Accumulator, Aggregate};
 use squall_types::{Decimal, FromValue as _};
@@ -23,7 +25,7 @@ pub(super) enum State {
     Decimals(DecimalTerms),
     /// The arguments in their order. See [`Aggregate::combines_as_list`].
     Arguments(Vec<Value>),
-    /// The same for a variance, as the bytes of floats.
+    /// The same for a variance or a statistic of two variables, as the bytes of floats.
     Numbers(Vec<u8>),
 }
 
@@ -92,7 +94,7 @@ impl State {
             Self::Floats { count: 0, high: 0.0, low: 0.0, rest: Vec::new() }
         } else if aggregate.sums_decimals() {
             Self::Decimals(DecimalTerms::default())
-        } else if aggregate.is_variance() {
+        } else if aggregate.is_variance() || aggregate.is_regression() {
             Self::Numbers(Vec::new())
         } else if aggregate.combines_as_list() {
             Self::Arguments(Vec::new())
@@ -129,8 +131,11 @@ impl State {
                 size_of::<Value>() + argument.heap_bytes()
             }
             Self::Numbers(bytes) => {
-                bytes.extend(argument.as_f64().unwrap_or(f64::NAN).to_le_bytes());
-                size_of::<f64>()
+                let numbers = argument.as_list().unwrap_or(slice::from_ref(argument));
+                for number in numbers {
+                    bytes.extend(number.as_f64().unwrap_or(f64::NAN).to_le_bytes());
+                }
+                numbers.len() * size_of::<f64>()
             }
         }
     }

@@ -12,14 +12,15 @@ mod top;
 use std::fmt;
 use std::sync::Arc;
 
-use squall::Value;
+use squall::{Timestamp, Value};
 use squall_component::source::{Precompute, Reduction};
 use squall_sql::physical::{Item, Operator, PhysicalPlan, Step, Transform, forget_repeats};
-use squall_types::vector::{Block, Vector, VectorBuilder};
+use squall_types::vector::{Block, Data, Vector, VectorBuilder};
 
 use self::top::TopFilter;
 use crate::QueryOptions;
 use crate::table::{SharedTable, shared_tables};
+use crate::transform::event_time;
 
 /// The most heap memory of the values that are computed row by row. A function can return far more than its row holds.
 const MAX_BYTES: usize = 4 << 20;
@@ -30,6 +31,9 @@ enum Form {
     Rows(Option<TopFilter>),
     /// One row carries the node's output columns, which the bolt aggregates.
     Columns,
+    /// The same for windows, whose event time is in the column `time`. A second field carries the input columns, which
+    /// the bolt needs if one of the windows has closed.
+    Panes { time: usize },
 }
 
 /// The part of a query's first node that its source runs.
@@ -124,14 +128,32 @@ fn is_shallow(value: &Value) -> bool {
     }
 }
 
+/// Returns a column of one row that carries a block.
+fn pack(block: &Block) -> Option<Vector> {
+    let can_travel = |values: &Arc<Vector>| matches!(values.data(), Data::Lists(_)) || values.all_untyped(is_shallow);
+    block.columns().iter().all(can_travel).then(|| Vector::constant(block.pack(), 1))
+}
+
+/// Returns the block that a field carries.
+pub(crate) fn unpack(packed: &Value) -> squall::Result<Block> {
+    Ok(Block::unpack(packed).ok_or("the columns that a row carries are malformed")?)
+}
+
+fn are_event_times(values: &Vector) -> bool {
+    let is_valid = |time: &Timestamp| event_time(&Value::Timestamp(*time)).is_ok();
+    let extremes = |times: &[Timestamp]| [times.iter().min(), times.iter().max()].into_iter().flatten().all(is_valid);
+    values.mask().is_none() && values.timestamps().is_some_and(|times| extremes(&times))
+}
+
 impl Precomputation {
     /// Returns the work of the node at `index`, or `None` if it has none that a source can do.
     pub fn of(plan: &PhysicalPlan, index: usize, options: &QueryOptions) -> Option<Self> {
         let node = &plan.nodes[index];
         let transform = node.transform.clone();
-        let form = match node.operator {
+        let form = match &node.operator {
             Operator::Map => Form::Rows(TopFilter::of(plan, index)),
             Operator::Partial(_) if !transform.reads_arrival() => Form::Columns,
+            Operator::Combine(windows) if !transform.reads_arrival() => Form::Panes { time: windows.aggregation.keys },
             _ => return None,
         };
 
@@ -161,6 +183,11 @@ impl Precomputation {
         let only_copies =
             matches!(work.form, Form::Rows(None)) && work.transform.steps.is_empty() && work.values() == 0;
         (!only_copies).then_some(work)
+    }
+
+    /// Returns `true` if a few rows stand for a whole block, whatever its filters drop.
+    pub fn condenses(&self) -> bool {
+        !matches!(self.form, Form::Rows(None))
     }
 
     /// Returns the node's output, in which an arrival number is null.
@@ -242,17 +269,21 @@ impl Precomputation {
     }
 
     /// The carrier is the first of its rows, so a tap that opens while it travels shows a real row.
-    fn carrier(input: &Block, output: &Selected) -> Option<Reduction> {
+    fn carrier(&self, input: &Block, output: &Selected) -> Option<Reduction> {
         let Some(carried) = output.block.rows().checked_sub(1) else {
             return Some(Reduction { rows: Block::new(0, input.columns().len()), carried: 0 });
         };
-        if !output.block.columns().iter().all(|values| values.all_untyped(is_shallow)) {
-            return None;
-        }
 
         let first = output.origins.as_ref().map_or(0, |origins| origins[0]);
         let mut rows = input.gather(&[first], |_| true);
-        rows.push(Vector::constant(output.block.pack(), 1));
+        rows.push(pack(&output.block)?);
+
+        if let Form::Panes { time } = self.form {
+            if !are_event_times(&output.block.columns()[time]) {
+                return None;
+            }
+            rows.push(pack(input)?);
+        }
         Some(Reduction { rows, carried })
     }
 }
@@ -268,6 +299,7 @@ impl Precompute for Precomputation {
         match self.form {
             Form::Rows(_) => self.transform.items.iter().filter(|item| is_computed(item, &self.transform)).count(),
             Form::Columns => 0,
+            Form::Panes { .. } => 1,
         }
     }
 
@@ -277,7 +309,7 @@ impl Precompute for Precomputation {
             None => self.by_columns(input)?,
         };
 
-        let Form::Rows(top) = &self.form else { return Self::carrier(input, &output) };
+        let Form::Rows(top) = &self.form else { return self.carrier(input, &output) };
         if let Some(candidates) = top.as_ref().and_then(|top| top.candidates(&output.block)) {
             output.keep(positions(&candidates), |_| true);
         }

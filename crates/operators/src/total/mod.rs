@@ -84,6 +84,13 @@ impl Total {
                 }
                 Ok(())
             }
+            (Self::Plain(accumulator), _) if aggregate.is_regression() => {
+                let (numbers, _) = state.as_bytes().ok_or(AggregateError::Malformed)?.as_chunks();
+                for [y, x] in numbers.as_chunks().0 {
+                    accumulator.update_pair(f64::from_le_bytes(*y), f64::from_le_bytes(*x))?;
+                }
+                Ok(())
+            }
             (total, Some(arguments)) if aggregate.combines_as_list() => {
                 arguments.iter().for_each(|argument| total.add(argument, 1));
                 Ok(())

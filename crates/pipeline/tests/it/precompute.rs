@@ -28,7 +28,7 @@ const QUERIES: &[&str] = &[
      FROM s WHERE $ GROUP BY 1",
     "SELECT k, g, [min(x)|max(at)|min(d)|max(k)|count(x)] AS v, sum(x) FILTER (WHERE $) AS w FROM s GROUP BY k, g",
     "SELECT [k|1] AS key, count(DISTINCT [g|n % 900|k]) AS v, count(DISTINCT g) FILTER (WHERE $) AS w FROM s GROUP BY 1",
-    "SELECT g, [median(x)|stddev(x)|corr(x, n)|percentile_disc(0.9) WITHIN GROUP (ORDER BY d)] AS v FROM s \
+    "SELECT g, [median(x)|stddev(x)|corr(x, n)|regr_slope(d, g) FILTER (WHERE x > 9)|percentile_disc(0.9) WITHIN GROUP (ORDER BY d)] AS v FROM s \
      WHERE $ GROUP BY g",
     "SELECT n, k FROM s WHERE $ ORDER BY [x|d|g|at] [|DESC], n LIMIT [1|20]",
     "SELECT k, n FROM (SELECT *, row_number() OVER (PARTITION BY k ORDER BY [d|g] [|DESC], n) AS r FROM s WHERE $) t \
@@ -159,6 +159,26 @@ fn compare_random_queries(count: usize) {
 #[test]
 fn random_queries_give_the_same_results_and_rejections_through_columns_as_through_rows() {
     compare_random_queries(20);
+}
+
+#[test]
+fn windows_have_the_same_results_and_late_rows_through_columns_as_through_rows() {
+    let folder = inputs();
+
+    for (window, calls, path) in [
+        ("TUMBLE(s, at, '7 minutes')", "count(*) AS a, sum(d) AS b", "in.jsonl"),
+        ("HOP(s, at, '5 minutes', '15 minutes')", "max(x) AS a, count(DISTINCT g) AS b", "parts/*.parquet"),
+        ("SESSION(s, at, '9 seconds')", "arg_max(n, n) AS a, sum(72 / g) AS b", "in.jsonl"),
+    ] {
+        let sql = format!("SELECT k, window_start, {calls} FROM {window} WHERE n % 10 < 9 GROUP BY k, window_start");
+        let source = format!("path = '@/{path}'\nevent_time = {{ field = 'at', max_delay = '5s' }}");
+
+        let by_columns = run(folder.path(), &source, &sql, "");
+        let by_rows = run(folder.path(), &source, &sql, SECOND_READER);
+        assert!(by_columns.computes && by_rows.changes.len() > 100, "{sql}");
+        assert_eq!(by_columns.result(), by_rows.result(), "{sql}");
+        assert_eq!(by_columns.rejected, by_rows.rejected, "{sql}");
+    }
 }
 
 #[test]

@@ -115,6 +115,17 @@ impl Accumulator {
         }
     }
 
+    /// Adds the arguments of a [statistic of two variables](super::Aggregate::is_regression).
+    ///
+    /// # Errors
+    /// Fails if the accumulator belongs to another aggregate.
+    #[inline]
+    pub fn update_pair(&mut self, y: f64, x: f64) -> Result<(), AggregateError> {
+        let State::Pairs(pairs) = &mut self.0 else { return Err(AggregateError::Malformed) };
+        pairs.merge(&Pairs::one(y, x));
+        Ok(())
+    }
+
     /// The plan checks the argument of a numeric aggregate before it gets here.
     fn update_other(&mut self, value: &Value) {
         let number = value.as_f64().unwrap_or(f64::NAN);

@@ -47,8 +47,13 @@ impl Aggregate {
     /// Returns `true` if a combiner passes on a list of the arguments. The states of these aggregates do not merge exactly,
     /// but a list saves the shuffle and the lookup of each row.
     pub fn combines_as_list(&self) -> bool {
-        let is_statistic = self.is_variance() || matches!(self.function, Function::Regression(_));
+        let is_statistic = self.is_variance() || self.is_regression();
         !self.distinct && (is_statistic || self.percentile_position(1).is_some())
+    }
+
+    /// Returns `true` for a statistic of two variables, which reads its arguments as pairs of floats.
+    pub fn is_regression(&self) -> bool {
+        matches!(self.function, Function::Regression(_))
     }
 
     /// Returns `true` for a variance or a standard deviation, which reads its arguments as floats.

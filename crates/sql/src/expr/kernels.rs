@@ -34,7 +34,9 @@ pub(super) fn compare(left: &Arc<Vector>, right: &Arc<Vector>, comparison: Compa
     {
         // NaN equals itself and sorts last.
         compare_each(&a, &b, comparison, |a, b| (a < b) | (b.is_nan() & !a.is_nan()))
-    } else if let (Data::Texts(texts), Some(Value::Str(constant))) = (left.data(), right.as_constant()) {
+    } else if let Data::Texts(texts) = left.data()
+        && let Some(Value::Str(constant)) = right.as_constant()
+    {
         (0..left.rows()).map(|row| comparison.holds(texts.get(row).cmp(constant))).collect()
     } else if let Some(constant) = right.as_constant() {
         return left.map(&mut |value| Some(comparison.apply(value, constant).into()));

@@ -15,7 +15,8 @@ impl Item {
             Self::Expr(expr) => expr.is_vectorized(),
             Self::Float(item) | Self::Number(_, item) => item.is_vectorized(),
             Self::Filtered(condition, item) => condition.is_vectorized() && item.is_vectorized(),
-            Self::Shifted(..) | Self::Json(_) | Self::Converted(..) | Self::Packed(..) => false,
+            Self::Packed(items, _) => items.iter().all(Self::is_vectorized),
+            Self::Shifted(..) | Self::Json(_) | Self::Converted(..) => false,
         }
     }
 
@@ -51,8 +52,25 @@ impl Item {
                     None => self.eval_rows(block),
                 }
             }
+            Self::Packed(items, required) if !items.is_empty() && self.is_vectorized() => {
+                Self::lists(items, *required, block).or_else(|| self.eval_rows(block))
+            }
             _ => self.eval_rows(block),
         }
+    }
+
+    /// Computes the lists of some items without building them. Returns `None` unless each has one type.
+    fn lists(items: &[Self], required: usize, block: &Block) -> Option<Arc<Vector>> {
+        let mut columns = Block::new(block.rows(), 0);
+        for item in items {
+            columns.push(item.eval_block(block).filter(|values| values.is_typed())?);
+        }
+
+        let mut lists = Vector::new(Data::Lists(columns.clone()));
+        for values in columns.columns().iter().take(required) {
+            lists = lists.with_nulls(values.mask().map(<[bool]>::to_vec));
+        }
+        Some(Arc::new(lists))
     }
 
     /// Computes an item that reads only column 0 for each of some values.

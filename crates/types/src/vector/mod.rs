@@ -55,6 +55,8 @@ pub enum Data {
     },
     /// Texts.
     Texts(Texts),
+    /// Lists that have an item from each of these columns. There is at least one, and it has no lists or maps.
+    Lists(Block),
     /// Values of any type, including nulls.
     Values(Arc<[Value]>),
     /// Values that rows refer to. They need not be distinct, and may include nulls.
@@ -128,6 +130,7 @@ impl Vector {
             Data::Floats(items) => items.len(),
             Data::Timestamps(items) => items.len(),
             Data::Texts(texts) => texts.rows(),
+            Data::Lists(items) => items.rows(),
             Data::Values(items) => items.len(),
             Data::Dictionary { indexes, .. } => indexes.len(),
         }
@@ -148,6 +151,7 @@ impl Vector {
             Data::Timestamps(items) => Cow::Owned(Value::Timestamp(items[row])),
             Data::Decimals { digits, scale } => Cow::Owned(Value::Float(digits[row] as f64 / unit(*scale))),
             Data::Texts(texts) => Cow::Owned(Value::Str(Str::packed(texts.get(row)))),
+            Data::Lists(items) => Cow::Owned(Value::List(items.columns().iter().map(|it| it.value(row)).collect())),
             Data::Values(items) => Cow::Borrowed(&items[row]),
             Data::Dictionary { entries, indexes } => Cow::Borrowed(&entries[indexes[row] as usize]),
         }
@@ -182,7 +186,7 @@ impl Vector {
                 let unit = unit(*scale);
                 each!(digits, |digits| Value::Float(digits as f64 / unit));
             }
-            (Data::Texts(_), _) => {
+            (Data::Texts(_) | Data::Lists(_), _) => {
                 for row in 0..self.rows() {
                     visit(row, &self.get(row));
                 }
@@ -215,9 +219,14 @@ impl Vector {
             || (0..self.rows()).all(|row| test(&self.get(row)))
     }
 
-    /// Like [`all`](Self::all), for a test that all data of one type passes, such as [`Data::Texts`].
+    /// Like [`all`](Self::all), for a test that all numbers, booleans, times and texts pass.
     pub fn all_untyped(&self, test: impl Fn(&Value) -> bool) -> bool {
-        !matches!(self.data, Data::Constant(..) | Data::Values(_) | Data::Dictionary { .. }) || self.all(test)
+        self.is_typed() || self.all(test)
+    }
+
+    /// Returns `true` if the data can hold only one type, which is a number, a boolean, a time or a text.
+    pub fn is_typed(&self) -> bool {
+        !matches!(self.data, Data::Constant(..) | Data::Lists(_) | Data::Values(_) | Data::Dictionary { .. })
     }
 
     /// Returns the values of some rows, in that order.
@@ -231,6 +240,7 @@ impl Vector {
             Data::Timestamps(items) => Data::Timestamps(pick(items, rows)),
             Data::Decimals { digits, scale } => Data::Decimals { digits: pick(digits, rows), scale: *scale },
             Data::Texts(texts) => Data::Texts(texts.gather(rows)),
+            Data::Lists(items) => Data::Lists(items.gather(rows, |_| true)),
             Data::Values(items) => Data::Dictionary { entries: Arc::clone(items), indexes: rows.to_vec() },
             Data::Dictionary { entries, indexes } => {
                 Data::Dictionary { entries: Arc::clone(entries), indexes: pick(indexes, rows) }
@@ -269,6 +279,7 @@ impl Vector {
         match &self.data {
             Data::Constant(value, rows) => value.heap_bytes() * rows,
             Data::Texts(texts) => texts.joined.len(),
+            Data::Lists(items) => items.bytes(),
             Data::Values(items) => items.iter().map(Value::heap_bytes).sum(),
             Data::Dictionary { entries, indexes } => {
                 if entries.len() < indexes.len() && entries.iter().all(|entry| entry.heap_bytes() == 0) {

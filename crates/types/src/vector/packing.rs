@@ -14,6 +14,7 @@ const DECIMALS: i64 = 5;
 const VALUES: i64 = 6;
 const DICTIONARY: i64 = 7;
 const TEXTS: i64 = 8;
+const LISTS: i64 = 9;
 
 fn write<T: Copy, const N: usize>(items: &[T], encode: impl Fn(T) -> [u8; N]) -> Value {
     let encoded: Vec<_> = items.iter().map(|item| encode(*item)).collect();
@@ -43,6 +44,7 @@ fn pack(vector: &Vector) -> [Value; 4] {
         Data::Timestamps(items) => (TIMESTAMPS, write(items, |time| time.micros().to_le_bytes()), Value::Null),
         Data::Decimals { digits, scale } => (DECIMALS, write(digits, i64::to_le_bytes), Value::Int((*scale).into())),
         Data::Texts(texts) => (TEXTS, write(&texts.bounds, u32::to_le_bytes), Value::Str(texts.joined.clone())),
+        Data::Lists(items) => (LISTS, items.pack(), Value::Null),
         Data::Values(items) => (VALUES, Value::List(Arc::clone(items)), Value::Null),
         // Sizing or sending a list reads all its entries.
         Data::Dictionary { entries, indexes } if entries.len() > indexes.len() => {
@@ -69,6 +71,7 @@ fn unpack([kind, items, rest, mask]: &[Value; 4], rows: usize) -> Option<Vector>
         (TEXTS, _, Value::Str(joined)) => {
             Data::Texts(Texts { joined: joined.clone(), bounds: read(items, u32::from_le_bytes)? })
         }
+        (LISTS, ..) => Data::Lists(Block::unpack(items)?),
         (VALUES, Value::List(items), _) => Data::Values(Arc::clone(items)),
         (DICTIONARY, _, Value::List(entries)) => {
             Data::Dictionary { entries: Arc::clone(entries), indexes: read(items, u32::from_le_bytes)? }

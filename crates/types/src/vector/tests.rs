@@ -93,3 +93,17 @@ fn texts_keep_their_values_and_each_must_be_valid() {
 
     assert!(Texts::new("é".as_bytes().chunks(1)).is_none());
 }
+
+#[test]
+fn lists_of_columns_keep_their_items_and_nulls() {
+    let mut items = Block::new(3, 0);
+    items.push(Vector::new(Data::Ints(vec![1, 2, 3])));
+    items.push(Vector::from_iter([Value::Float(0.5), Value::Float(1.5), Value::Null]));
+
+    let mut block = Block::new(3, 0);
+    block.push(Vector::new(Data::Lists(items)).with_nulls(Some(vec![false, true, false])));
+    let block = Block::unpack(&block.gather(&[2, 1, 0], |_| true).pack()).unwrap();
+
+    let pair = |first: i64, second: Value| Value::List([Value::Int(first), second].into());
+    assert_eq!(block.to_rows(1).0, [pair(3, Value::Null), Value::Null, pair(1, Value::Float(0.5))]);
+}

@@ -2,6 +2,7 @@
 //!
 //! It knows only the tables of the current job: its planner has no other name, and its topologies have no connector.
 
+mod columns;
 mod input;
 mod output;
 mod plan;

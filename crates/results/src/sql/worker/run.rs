@@ -21,6 +21,7 @@ use squall_types::Value;
 use squall_types::topology::settings::BARRIERS;
 use tokio::sync::mpsc;
 
+use super::columns::Columns;
 use super::input::{Reader, StoredReader, Table};
 use super::output::{Deliver, Output};
 use super::plan::Plan;
@@ -72,6 +73,7 @@ fn build(plan: Plan, memory: u64, output: &Arc<Mutex<Output>>, ender: &Ender) ->
 
     let names = plan.nodes.component_names(RESULT);
     let mut collectors = Vec::new();
+    let mut precomputed = Vec::new();
     for Read { stream, source, width, columns, filters, access, join } in plan.reads {
         let table = match source {
             ReadSource::Table(name) => plan.tables[&name].clone(),
@@ -86,14 +88,17 @@ fn build(plan: Plan, memory: u64, output: &Arc<Mutex<Output>>, ender: &Ender) ->
             Table::Supplied { rows, .. } => Reader::Supplied { rows, position: 0 },
             Table::Stored(table) => Reader::Stored(StoredReader::new(table, access, &columns)),
         };
-        let reading = Arc::new(Mutex::new(Reading { reader, filters, wanted }));
+        let columns = Columns::of(&plan.nodes, &stream, width, &columns);
+        precomputed.extend(columns.iter().map(|columns| Arc::clone(&columns.work)));
+
+        let reading = Arc::new(Mutex::new(Reading { reader, filters, columns, wanted }));
         let ender = ender.clone();
         topology.spout(&stream, move || TableSpout { width, reading: Arc::clone(&reading), ender: ender.clone() });
     }
 
     let mut options = QueryOptions::default();
     options.on_error = OnError::Fail;
-    add_plan(&mut topology, RESULT, &plan.nodes, &options, &[]);
+    add_plan(&mut topology, RESULT, &plan.nodes, &options, &precomputed);
 
     for (id, wanted) in collectors {
         let other_side = &names[wanted.lock().join.node];
@@ -208,6 +213,8 @@ impl Bolt for KeyBolt {
 struct Reading {
     reader: Reader,
     filters: Vec<Expr>,
+    /// Set if the rows are emitted as columns.
+    columns: Option<Columns>,
     /// Set while the spout waits for the keys of a join.
     wanted: Option<Arc<Mutex<WantedKeys>>>,
 }
@@ -235,7 +242,8 @@ impl Spout for TableSpout {
     type Id = ();
 
     fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", (0..self.width).map(|column| format!("squall.column{column}")));
+        let precomputed = self.reading.lock().columns.as_ref().map_or_default(Columns::fields);
+        streams.stream("default", (0..self.width).map(|column| format!("squall.column{column}")).chain(precomputed));
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
@@ -251,16 +259,21 @@ impl Spout for TableSpout {
             return Ok(Next::Wait);
         }
 
-        let filters = &reading.filters;
         let stepped = reading.reader.step(&mut |row| {
-            for filter in filters {
+            for filter in &reading.filters {
                 if !filter.test(row).map_err(bad_row)? {
                     return Ok(());
                 }
             }
-            out.emit(row);
+            match &mut reading.columns {
+                Some(columns) => columns.push(row),
+                None => out.emit(row),
+            }
             Ok(())
         });
+        if let Some(columns) = &mut reading.columns {
+            columns.flush(out);
+        }
 
         Ok(match stepped {
             Ok(true) => Next::Done,

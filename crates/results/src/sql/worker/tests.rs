@@ -438,3 +438,23 @@ fn a_column_can_be_qualified_by_its_pipeline() {
         assert_eq!(fixtures.rows(&sql), expected, "{sql}");
     }
 }
+
+#[test]
+fn aggregates_and_top_rows_of_a_scan_equal_those_of_its_rows() {
+    let fixtures = Fixtures::new(5_000);
+    let rows = fixtures.rows("SELECT n, v FROM by_s WHERE v % 3 <> 0");
+
+    let mut groups = BTreeMap::<Value, (i64, i64)>::new();
+    for row in &rows {
+        let (count, sum) = groups.entry(row[0].as_i64().map(|n| n % 5).into()).or_default();
+        *count += 1;
+        *sum += row[1].as_i64().unwrap();
+    }
+    let expected = Vec::from_iter(groups.into_iter().map(|(key, (count, sum))| vec![key, count.into(), sum.into()]));
+    let sql = "SELECT n % 5, count(*), sum(v)::bigint FROM by_s WHERE v % 3 <> 0 GROUP BY 1 ORDER BY 1 NULLS FIRST";
+    assert!(rows.len() > 128 && fixtures.rows(sql) == expected, "{}", rows.len());
+
+    let mut expected = rows;
+    expected.sort_by(|a, b| b[1].cmp(&a[1]));
+    assert_eq!(fixtures.rows("SELECT n, v FROM by_s WHERE v % 3 <> 0 ORDER BY v DESC LIMIT 7"), expected[..7]);
+}
