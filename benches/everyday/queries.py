@@ -29,6 +29,7 @@ TUNED = {
         FROM sales AS s JOIN products AS p ON p.id = s.product GROUP BY p.category""",
     "median": "SELECT country, median(weight) AS middle FROM sales GROUP BY country",
     "spread": "SELECT product, stddev(weight) AS spread FROM sales GROUP BY product",
+    "correlation": "SELECT status, corr(weight, qty) AS r FROM sales GROUP BY status",
     "lag": """
         SELECT count(*) AS n FROM (
             SELECT qty - lag(qty) OVER (PARTITION BY visitor ORDER BY id) AS step FROM sales) AS t
@@ -55,7 +56,12 @@ UNSEEN = {
     "filtered-join": """
         SELECT s.country, count(*) AS n FROM sales AS s JOIN products AS p ON p.id = s.product
         WHERE p.name LIKE '%7' AND s.status = 'shipped' GROUP BY s.country""",
-    "correlation": "SELECT status, corr(weight, qty) AS r FROM sales GROUP BY status",
+    "weekdays": """
+        SELECT extract(dow FROM sold) AS number, count(DISTINCT product) AS products, max(qty * price) AS best
+        FROM sales WHERE discount > 0 GROUP BY 1""",
+    "big-spenders": """
+        SELECT customer, sum(price * qty) AS spent FROM sales WHERE status <> 'returned'
+        GROUP BY customer ORDER BY spent DESC, customer LIMIT 20""",
     "latest": "SELECT id, sold, coalesce(note, 'none') AS note FROM sales WHERE qty = 7 ORDER BY id DESC LIMIT 100",
 }
 

@@ -11,6 +11,7 @@ SCIKIT_LEARN = ["numpy==2.6.0", "scikit-learn==1.10.0"]
 KAFKA = ["confluent-kafka==2.16.2"]
 PACKAGES = {
     "commit_latency": KAFKA,
+    "everyday": KAFKA,
     "nexmark.kafka": KAFKA,
     "operator_speed": [*SCIKIT_LEARN, "onnxruntime==1.32.0", "river==0.27.0", "skl2onnx==1.20.0"],
     "python_speed": [*SCIKIT_LEARN, *BYTEWAX],

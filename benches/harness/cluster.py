@@ -60,21 +60,25 @@ class Cluster:
             raise RunError(f"`squall {args[0]}` failed: {done.stderr}{done.stdout}", done.returncode)
         return json.loads(done.stdout)
 
-    def submit(self, pipeline: Pipeline) -> list[Path]:
-        """Returns the processes of a new pipeline. Fails unless it is exactly once and has a slot on each worker."""
-        self.call("submit", write_pipeline({**pipeline, "parallelism": NODES, "slots": NODES}, self.folder), "--wait")
+    def submit(self, pipeline: Pipeline, spread: bool = True) -> list[Path]:
+        """Returns the processes of a new pipeline. Fails unless it is exactly once.
+
+        With `spread`, it has a slot on each worker. Otherwise it has the default placement.
+        """
+        placement = {"parallelism": NODES, "slots": NODES} if spread else {}
+        self.call("submit", write_pipeline({**pipeline, **placement}, self.folder), "--wait")
         described = self.call("describe", pipeline["name"])
 
         workers = [slot["slot"]["worker"] for slot in described["slots"]]
-        if not len(workers) == len(set(workers)) == NODES:
+        if spread and not len(workers) == len(set(workers)) == NODES:
             raise RunError(f"expected one slot on each of {NODES} workers, but the slots are on {workers}")
         if {sink["level"] for sink in described["guarantees"]} != {"exactly once"}:
             raise RunError(f"the pipeline is not exactly once: {described['guarantees']}")
         return [proc(slot["pid"]) for slot in described["slots"]]
 
-    def run(self, pipeline: Pipeline, timeout: float) -> None:
+    def run(self, pipeline: Pipeline, timeout: float, spread: bool) -> None:
         """Runs a pipeline until it has finished and its slots have exited."""
-        slots = self.submit(pipeline)
+        slots = self.submit(pipeline, spread)
 
         # Polling the masters instead would add to their CPU time.
         wait_for(lambda: not all(slot.exists() for slot in slots), timeout)

@@ -38,6 +38,7 @@ class Options(argparse.Namespace):
     heap: str
     json: Path | None
     resume: bool
+    spread: bool
     bucket: str | None
     master_writes: str | None
 

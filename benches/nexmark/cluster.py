@@ -1,4 +1,4 @@
-"""Compares the CPU time of Nexmark queries in three slots of a cluster with that in one process, from file to file."""
+"""Compares the CPU time of Nexmark queries on a cluster with that in one process, from file to file."""
 
 from harness.options import parse
 from nexmark.cluster_suite import ClusterSuite, cluster_parser

@@ -54,6 +54,7 @@ def cluster_parser(name: str, description: str | None, peers: Sequence[str]) -> 
     add = parser.add_argument
     add("--queries", dest="jobs", nargs="+", choices=QUERIES, default=QUERIES, help="default: all")
     add("--peers", nargs="*", choices=[ONE_PROCESS, *peers], default=[ONE_PROCESS], help=f"default: {ONE_PROCESS}")
+    add("--spread", action="store_true", help="give each pipeline three slots, instead of the default placement")
     add("--bucket", metavar="URL", help="give the cluster this bucket, with the key and endpoint in AWS_* variables")
     add("--master-writes", metavar="SIZE", help="set `limits.checkpoint_writes`")
     add_pairing(parser)
@@ -94,7 +95,11 @@ class ClusterSuite:
             with cluster.start(self.options.binary(engine), folder, *variables) as running:
                 if self.options.bucket:
                     running.call("masters", "bucket", "set", self.options.bucket)
-                yield Engine(lambda job: running.run(self.pipeline(job), self.options.timeout), running.usage)
+
+                def run(job: Job) -> None:
+                    running.run(self.pipeline(job), self.options.timeout, self.options.spread)
+
+                yield Engine(run, running.usage)
 
     def execute(self, engine: Engine, job: Job) -> Usage:
         """Runs a job, leaves its rows in `job.output`, and returns its cost."""

@@ -29,7 +29,7 @@ enum Suite {
     Stdio(Arguments),
     /// Time a `GROUP BY` in `squall sql` over large and small files, and compare with DuckDB.
     Sql(Arguments),
-    /// Run everyday queries over CSV, JSON and Parquet, and compare answers and CPU times with DuckDB.
+    /// Run everyday queries over files and Kafka, and compare answers and CPU times with DuckDB.
     Everyday(Arguments),
     /// Run each operator at N and 10 N rows, with many keys and with one, and compare the CPU times.
     Growth(Arguments),
