@@ -82,6 +82,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT k FROM a WHERE rank() OVER () = 1", "rank", "not allowed"),
     ("SELECT nth_value(n, 2) OVER () FROM a", "nth_value", "not supported"),
     ("SELECT ntile(0) OVER () FROM a", "0", "at least one"),
+    ("SELECT sum(n) OVER (ORDER BY at ROWS INTERVAL '1 minute' PRECEDING) FROM a", "sum", "number of rows"),
+    ("SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY n) OVER () FROM a", "percentile_cont", "with OVER"),
     ("SELECT lag(n, 2) IGNORE NULLS OVER (ORDER BY at) FROM a", "lag", "one argument"),
     ("SELECT sum(n) OVER (ORDER BY k RANGE 1 PRECEDING) FROM a", "sum", "one ORDER BY key"),
     ("SELECT sum(rank() OVER ()) OVER () FROM a", "sum", "nested"),

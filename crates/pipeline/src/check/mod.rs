@@ -44,12 +44,13 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 13] = [
+const SECTIONS: [&str; 14] = [
     "params",
     "checkpoints",
     "state",
     "scaling",
     "deploy",
+    "source",
     "spout",
     "bolt",
     "sink",

@@ -226,3 +226,12 @@ fn the_pipeline_in_the_readme_is_valid() {
     let (file, _) = rest.split_once("```").unwrap();
     assert!(parse(file, &[]).is_ok(), "{:#?}", listed(&invalid(file, &[])));
 }
+
+#[test]
+fn a_mistyped_source_section_gets_its_name() {
+    let found = listed(&invalid("name = 'a'\n[sorce.s]\ntype = 'stdin'", &[]));
+    assert!(found.iter().any(|it| it.contains("unknown key `sorce`") && it.contains("mean `source`?")), "{found:#?}");
+
+    let found = listed(&invalid("name = 'a'\nsource = 1", &[]));
+    assert!(found.iter().any(|it| it.starts_with("2:") && it.contains("`source`")), "{found:#?}");
+}

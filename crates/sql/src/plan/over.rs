@@ -153,6 +153,9 @@ fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame
             (WindowFrameUnits::Groups, _) => Err(unsupported("a frame in GROUPS", span).help("use ROWS or RANGE")),
             (WindowFrameUnits::Rows, None) => Ok(Edge::Rows(0)),
             (WindowFrameUnits::Range, None) => Ok(Edge::Range(0)),
+            (WindowFrameUnits::Rows, Some(ast::Expr::Interval(_))) => {
+                Err(error("a frame in ROWS needs a number of rows", span).help("use RANGE for an interval"))
+            }
             (WindowFrameUnits::Rows, Some(rows)) => Ok(Edge::Rows(sign * constant(rows, MAX_FAN_OUT, env)? as i64)),
             (WindowFrameUnits::Range, Some(distance)) => {
                 let (number, is_interval) = range_distance(distance, env)?;
@@ -171,6 +174,10 @@ fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame
     Ok((frame, range, scale))
 }
 
+/// The functions that need `OVER`.
+const RANKS_AND_SHIFTS: [&str; 8] =
+    ["row_number", "rank", "dense_rank", "percent_rank", "cume_dist", "ntile", "lag", "lead"];
+
 /// Binds a call's arguments, and returns the type of its result.
 fn function(
     call: &ast::Function,
@@ -180,6 +187,10 @@ fn function(
     env: &Environment,
 ) -> Result<(OverCall<Item>, DataType), SqlError> {
     let (span, mut call) = (call.span(), call.clone());
+    if ["percentile_cont", "percentile_disc"].contains(&name) {
+        return Err(unsupported(&format!("{name} with OVER"), span).help("use median, or approx_quantile"));
+    }
+
     let reads_one_row = ["first_value", "last_value", "lag", "lead"].contains(&name);
     let treatment = call.null_treatment.take_if(|_| reads_one_row);
     let ignores_nulls = treatment == Some(ast::NullTreatment::IgnoreNulls);
@@ -252,7 +263,8 @@ fn function(
             Ok((OverCall::Aggregate(aggregate, frame, argument), data_type))
         }
         _ => Err(unsupported(&format!("{name} with OVER"), span)
-            .help("use an aggregate, row_number, rank, dense_rank, ntile, lag, lead, first_value or last_value")),
+            .help("use an aggregate, row_number, rank, dense_rank, ntile, lag, lead, first_value or last_value")
+            .suggest(name, aggregate::names().chain(RANKS_AND_SHIFTS))),
     }
 }
 
