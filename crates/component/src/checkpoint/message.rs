@@ -89,6 +89,32 @@ pub enum Outage {
     Total,
 }
 
+/// The output from before the latest checkpoint that sinks have yet to commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Owing {
+    /// There is none.
+    #[default]
+    Nothing,
+    /// Each task has only its own.
+    Own,
+    /// Some of it [holds other tasks](super::format::OwedOutput::holds_others).
+    Rescaled,
+}
+
+impl Owing {
+    /// Returns the output that the tasks of a checkpoint owe.
+    pub fn of(manifest: &Manifest) -> Self {
+        let mut owing = Self::Nothing;
+        for output in manifest.tasks().iter().flat_map(|task| &task.owed) {
+            if output.holds_others() {
+                return Self::Rescaled;
+            }
+            owing = Self::Own;
+        }
+        owing
+    }
+}
+
 /// A message from the coordinator to all participants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -116,7 +142,7 @@ pub enum Command {
     /// The worst outage of any slot has changed. Needs no answer.
     Outage(Outage),
     /// Tells whether a sink has yet to commit output from before the latest checkpoint. Needs no answer.
-    Owing(bool),
+    Owing(Owing),
 }
 
 /// A message from a participant to the coordinator.

@@ -17,6 +17,6 @@ pub use crate::retry_store_operation as retry;
 pub use deletions::{carry_rejections, check_deletions};
 pub(crate) use error::UNSUPPORTED;
 pub use error::{CheckpointError, LATE, LONG_PAUSES, PAUSED_CAUSE, Retries, STATE_FAILED, TRANSACTION_CAUSE};
-pub use message::{Command, Generation, Outage, Report};
+pub use message::{Command, Generation, Outage, Owing, Report};
 pub use participant::{LaneReport, LaneStatus, Participant, Progress, SealedTask};
 pub use rewind::{Rewindable, SaveOutcome};

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::format::{CheckpointId, Downloads, Part, Section, TaskEntry};
 use super::rebuild::list_reader;
-use super::{Command, Generation, Outage, TRANSACTION_CAUSE};
+use super::{Command, Generation, Outage, Owing, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
 use crate::metrics::{Counter, UserMetrics};
 use crate::rejected::{Keeper, Replayed, Resumption};
@@ -44,7 +44,7 @@ pub struct Progress {
     /// The time at which `outage` last changed.
     pub outage_since: Option<Instant>,
     /// The value of the latest [`Command::Owing`].
-    pub is_owing: bool,
+    pub owing: Owing,
 }
 
 /// A task's stored state at a barrier, which has yet to be uploaded.
@@ -355,7 +355,7 @@ impl Participant {
                 Command::Pause(paused) => progress.paused = paused,
                 Command::Reupload(checkpoint) => progress.reuses_from = checkpoint,
                 Command::Close { finished } => progress.closed = Some(finished),
-                Command::Owing(is_owing) => progress.is_owing = is_owing,
+                Command::Owing(owing) => progress.owing = owing,
                 Command::Outage(outage) => {
                     progress.outage = outage;
                     progress.outage_since = Some(Instant::now());

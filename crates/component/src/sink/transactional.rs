@@ -18,7 +18,7 @@ use super::staging::Stager;
 use super::writer::{Driver, Message, Open, Stopped, retry_call};
 use super::{Chunk, CommitId, CompleteResult, Sink, SinkError};
 use crate::checkpoint::format::{OwedOutput, Section, SectionKind, SectionWriter, TaskEntry};
-use crate::checkpoint::{LaneReport, Participant};
+use crate::checkpoint::{LaneReport, Owing, Participant};
 use crate::task::TaskInfo;
 
 /// A sink task's connection to the checkpoints of its slot.
@@ -36,6 +36,22 @@ impl SinkCheckpoints {
     /// Returns the output of the restored checkpoint that the task must finish, oldest first. A task also takes over the
     /// output of tasks that no longer exist.
     pub fn restored_output(&self) -> Vec<OwedOutput> {
+        let mut output = self.restored_output_of_sink();
+        output.retain(|it| self.finishes(it));
+        output
+    }
+
+    /// Returns `true` if checkpoints could go on while another task has yet to commit older rows of this task's keys.
+    pub fn may_overtake_others(&self) -> bool {
+        let is_ahead_of = |it: &OwedOutput| it.holds_others() && !self.finishes(it);
+        self.can_start_late() && self.restored_output_of_sink().iter().any(is_ahead_of)
+    }
+
+    fn finishes(&self, output: &OwedOutput) -> bool {
+        usize::from(output.index) % self.info.tasks == self.info.index
+    }
+
+    fn restored_output_of_sink(&self) -> Vec<OwedOutput> {
         let generation = self.participant.generation();
         let name = self.info.stored_name();
         // A savepoint's output belongs to another topology.
@@ -45,7 +61,8 @@ impl SinkCheckpoints {
         let mut output = Vec::new();
         let mut add = |checkpoint: u64, entry: &TaskEntry, is_committed: bool| {
             output.extend_from_slice(&entry.owed);
-            output.push(OwedOutput { checkpoint, index: entry.index, staged: entry.staged.clone(), is_committed });
+            let staged = entry.staged.clone();
+            output.push(OwedOutput { checkpoint, index: entry.index, staged, is_committed, is_rescaled: false });
         };
         for (checkpoint, entry) in generation.resumed.iter().filter(|(_, entry)| entry.component == name) {
             add(*checkpoint, entry, false);
@@ -54,7 +71,10 @@ impl SinkCheckpoints {
             add(manifest.id.number, entry, !generation.repeats_commits);
         }
 
-        output.retain(|it| !it.staged.is_empty() && usize::from(it.index) % self.info.tasks == self.info.index);
+        output.retain(|it| !it.staged.is_empty());
+        for owed in &mut output {
+            owed.is_rescaled |= manifest.tasks_of(name).len() != self.info.tasks;
+        }
         output
     }
 
@@ -274,7 +294,7 @@ impl Driver {
         let span = commit_span(&id, false);
         let result = retry_call!(self, self.complete_result(checkpoint));
 
-        state.stager.clean_up(checkpoint, participant.progress().is_owing).await;
+        state.stager.clean_up(checkpoint, participant.progress().owing != Owing::Nothing).await;
         let commit = self.commit(sink, checkpoints, id, (&output, rows), result, &mut state.open);
         let has_rejected = commit.instrument(span).await?;
 

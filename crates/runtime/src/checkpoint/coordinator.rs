@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use squall_component::checkpoint::format::{CheckpointId, Manifest, ResultEntry, ShadowEntry, TaskEntry};
 use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
 use squall_component::checkpoint::{
-    CheckpointError, Command, Outage, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, carry_rejections,
+    CheckpointError, Command, Outage, Owing, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, carry_rejections,
     check_deletions, retry,
 };
 use squall_component::clock::{Clock, nanos};
@@ -175,8 +175,8 @@ pub struct Coordinator {
     first: u64,
     /// The round that the next checkpoint records, in a shadow.
     round: Option<ShadowEntry>,
-    /// Whether a sink still has output from before the latest checkpoint.
-    is_owing: bool,
+    /// The value that the participants have been told.
+    owing: Owing,
 }
 
 impl Coordinator {
@@ -209,7 +209,7 @@ impl Coordinator {
             unassigned: Unassigned::of_claim(&claim, topology),
             first: latest + 1,
             round: claim.round().cloned(),
-            is_owing: false,
+            owing: Owing::Nothing,
             handle: CoordinatorHandle(Arc::new(Shared {
                 status: Mutex::new((stats, None)),
                 late_after,
@@ -508,9 +508,9 @@ impl Coordinator {
         self.commit(&manifest).await?;
         self.record_commit(&manifest);
 
-        let is_owing = manifest.tasks().iter().any(|task| !task.owed.is_empty());
-        if std::mem::replace(&mut self.is_owing, is_owing) != is_owing {
-            self.broadcast(Command::Owing(is_owing)).await?;
+        let owing = Owing::of(&manifest);
+        if std::mem::replace(&mut self.owing, owing) != owing {
+            self.broadcast(Command::Owing(owing)).await?;
         }
 
         if self.round.is_none() {

@@ -5,10 +5,11 @@
 //!
 //! Invariants:
 //! - each checkpoint of a detached task has all output that its writer may not have committed;
-//! - a generation's last checkpoint waits for the writer, so a topology at rest owes nothing.
+//! - a generation's last checkpoint waits for the writer, so a topology at rest owes nothing;
+//! - after a rescale, no task writes while another owes older rows, which could replace its newer ones.
 
 use squall_component::checkpoint::format::{OwedOutput, TargetEntry, load_runs};
-use squall_component::checkpoint::{LaneReport, Progress, STATE_FAILED};
+use squall_component::checkpoint::{LaneReport, Owing, Progress, STATE_FAILED};
 use squall_component::health::Severity;
 use squall_component::program::StartError;
 use squall_component::sink::{Link, Outbox};
@@ -38,6 +39,8 @@ pub(super) struct Attachment {
     pub skipped: u64,
     /// The output that the writer has until it is current.
     pub owed: Vec<OwedOutput>,
+    /// Whether the task must write nothing, because another one owes output from before a rescale.
+    awaits_others: bool,
     /// The task's latest findings about its target.
     pub target: Option<Box<TargetEntry>>,
     /// The time since which the writer has had work, and has finished none.
@@ -52,7 +55,8 @@ impl Attachment {
         let restored = checkpoints.participant.generation().tasks_of(checkpoints.info.stored_name());
         let target = restored.get(checkpoints.info.index).and_then(|task| task.target.clone());
 
-        Self { owed: checkpoints.restored_output(), target, ..Self::default() }
+        let awaits_others = checkpoints.may_overtake_others();
+        Self { owed: checkpoints.restored_output(), awaits_others, target, ..Self::default() }
     }
 }
 
@@ -115,7 +119,8 @@ impl SinkHead {
 
     /// Returns `true` if a task's writer must get no rows yet, because it may still be detached.
     pub(super) fn awaits_writer(&self, index: usize) -> bool {
-        self.can_detach(index) && !self.tasks[index].is_current()
+        let task = &self.tasks[index];
+        self.can_detach(index) && (!task.is_current() || task.attachment.awaits_others)
     }
 
     /// Returns `true` if a task has output that its writer has not got, or is behind with.
@@ -179,6 +184,7 @@ impl Lane<SinkHead> {
             }
             let Some(progress) = self.progress() else { return };
 
+            self.follow_others(index, &progress);
             if self.head.tasks[index].attachment.is_detached {
                 self.try_attach(index);
             } else if self.must_detach(index, &progress) {
@@ -193,6 +199,38 @@ impl Lane<SinkHead> {
 
             self.answer_commit(index, &progress);
             self.report_backlog(index);
+        }
+    }
+
+    /// Keeps a task detached until a checkpoint shows that all output from before a rescale is committed.
+    fn follow_others(&mut self, index: usize, progress: &Progress) {
+        let task = &mut self.head.tasks[index];
+        if !task.attachment.awaits_others {
+            return;
+        }
+
+        let is_ready = task.link.standing.is_ready();
+        let can_wait = task.attachment.is_detached || task.link.standing.can_wait();
+        let is_settled = progress.committed > 0 && progress.owing != Owing::Rescaled;
+        // The last checkpoint waits for all tasks, and so does each one of a sink that cannot be detached.
+        if is_settled || progress.last || is_ready && !can_wait {
+            task.attachment.awaits_others = false;
+            return;
+        }
+
+        // The others may be waiting for this task too.
+        let owed = &mut task.attachment.owed;
+        let has_paid = is_ready && owed.iter().any(OwedOutput::holds_others);
+        if has_paid {
+            owed.iter_mut().for_each(|output| output.is_committed = true);
+        }
+
+        let must_detach = can_wait && !task.attachment.is_detached;
+        if must_detach {
+            self.detach(index, progress);
+        }
+        if has_paid || must_detach {
+            self.checkpoints.iter().for_each(|it| it.participant.report(LaneReport::Request));
         }
     }
 
@@ -244,7 +282,8 @@ impl Lane<SinkHead> {
         if task.attachment.awaits_answer && task.link.progress().staged.take().is_some() {
             task.attachment.awaits_answer = false;
         }
-        if !task.is_current() || !task.held.is_empty() || task.attachment.awaits_answer {
+        let is_waiting = task.attachment.awaits_answer || task.attachment.awaits_others;
+        if is_waiting || !task.is_current() || !task.held.is_empty() {
             return;
         }
 
@@ -318,7 +357,8 @@ impl Lane<SinkHead> {
         for index in 0..self.head.tasks.len() {
             let task = &self.head.tasks[index];
             let has_queue = self.head.outboxes[index].as_ref().is_some_and(Outbox::has_queue);
-            if !has_queue || task.attachment.is_detached || task.held.len() >= CHUNKS_AT_ONCE || !task.is_current() {
+            let is_held = task.attachment.is_detached || self.head.awaits_writer(index);
+            if !has_queue || is_held || task.held.len() >= CHUNKS_AT_ONCE || !task.is_current() {
                 continue;
             }
 

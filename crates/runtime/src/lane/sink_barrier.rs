@@ -148,7 +148,13 @@ impl Lane<SinkHead> {
         let Some(staged) = task.link.progress().staged.take() else { return Step::Waits };
         let target = task.link.progress().target.take();
 
-        let owed = OwedOutput { checkpoint: number, index: entry.index, staged: staged.clone(), is_committed: false };
+        let owed = OwedOutput {
+            checkpoint: number,
+            index: entry.index,
+            staged: staged.clone(),
+            is_committed: false,
+            is_rescaled: false,
+        };
         task.attachment.owed = Vec::from_iter((staged != Section::default()).then_some(owed));
         task.attachment.target = target.as_deref().map(TargetEntry::findings);
         task.attachment.awaits_answer = false;

@@ -39,4 +39,14 @@ pub struct OwedOutput {
     pub staged: Section,
     /// Whether it is known to be committed, so that the sink only verifies it.
     pub is_committed: bool,
+    /// Whether a rescale has since given some of its keys to other tasks, whose rows must not overtake it.
+    #[serde(default)]
+    pub is_rescaled: bool,
+}
+
+impl OwedOutput {
+    /// Returns `true` if the sink's other tasks must write nothing yet.
+    pub fn holds_others(&self) -> bool {
+        self.is_rescaled && !self.is_committed
+    }
 }

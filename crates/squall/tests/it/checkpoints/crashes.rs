@@ -8,6 +8,7 @@ use squall::{Checkpoints, OnError, Options, Program, SourceSettings, Value};
 use squall_component::program::ProgramExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_runtime::checkpoint::{Ended, LocalRun};
+use squall_types::topology::rebuild::BACKLOG_LIMIT;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -83,6 +84,45 @@ fn output_and_dead_letters_are_exactly_once_wherever_a_generation_ends() {
         repeated += target.state().repeated;
     }
     assert!(repeated > 0, "no history repeated a commit");
+}
+
+#[test]
+fn no_row_overtakes_the_output_that_a_task_owes_from_before_a_rescale() {
+    for (before, after) in [(1, 2), (2, 3), (3, 2)] {
+        let topic = Topic::live([0..0, 0..0]);
+        let target = Target::default();
+        let store = Arc::new(SlowStore::default());
+
+        let run_with = async |tasks: u32, rows: std::ops::Range<i64>| {
+            let mut topology = reading(&topic, SourceSettings::default());
+            topology.checkpoints(Checkpoints::new(Duration::from_millis(50)));
+            let sink = topology.sink("out", OnError::Reject, target.sink());
+            sink.parallelism(tasks).set(&BACKLOG_LIMIT, 1 << 20).fields("in", ["n"]);
+
+            topic.append(0, rows.map(row));
+            let run = start(&topology.build().unwrap().with_store(store.clone())).await;
+            sleep(MINUTE).await;
+            assert!(topic.is_committed(), "checkpoints must go on");
+            run
+        };
+
+        simulate(|| async {
+            target.state().is_down = true;
+            run_with(before, 0..20).await.slot.kill().await;
+
+            // Only the first task still fails. The second run shows that a checkpoint remembers the rescale.
+            target.state().is_down = false;
+            target.state().cut_off_task = Some(0);
+            run_with(after, 20..40).await.slot.kill().await;
+            let run = run_with(after, 40..60).await;
+            assert!(numbers(&target).iter().all(|n| *n < 20), "{before} to {after}: {:?}", numbers(&target));
+
+            target.state().cut_off_task = None;
+            sleep(MINUTE).await;
+            run.slot.kill().await;
+        });
+        assert_eq!(numbers(&target), Vec::from_iter(0..60), "{before} to {after}");
+    }
 }
 
 #[test]

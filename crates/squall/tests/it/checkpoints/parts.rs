@@ -106,6 +106,8 @@ pub struct TargetState {
     /// `commit` rejects the rows that begin with this value.
     pub refused: Option<Value>,
     pub is_down: bool,
+    /// The task that cannot reach the target.
+    pub cut_off_task: Option<usize>,
     pub max_bytes: Option<usize>,
     /// The number of commits that found their marker already set.
     pub repeated: usize,
@@ -188,7 +190,7 @@ impl Sink for Committer {
         sleep(Duration::from_millis(2 + 3 * id.task_index() as u64)).await;
         {
             let state = &mut *self.target.state();
-            if state.is_down {
+            if state.is_down || state.cut_off_task == Some(id.task_index()) {
                 return Err(SinkError::retry("connection refused"));
             }
             let (bad, good): (Vec<_>, Vec<_>) = rows.iter().partition(|row| Some(&row[0]) == state.refused.as_ref());
