@@ -90,7 +90,8 @@ pub(super) fn cause_of(reason: &str) -> String {
                 cause.push_str("\"…\"");
             }
             '0'..='9' if !cause.ends_with(|it: char| it.is_alphanumeric() || it == '-' && cause.ends_with("UTF-")) => {
-                while chars.next_if(|it| it.is_ascii_digit() || *it == '.').is_some() {}
+                // In a timestamp, `T` precedes the hour.
+                while chars.next_if(|it| it.is_ascii_digit() || matches!(it, '.' | 'T')).is_some() {}
                 cause.push('…');
             }
             other => cause.push(other),

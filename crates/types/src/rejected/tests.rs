@@ -124,3 +124,8 @@ proptest! {
         prop_assert!(cause_of(&reason).len() <= 200);
     }
 }
+
+#[test]
+fn the_time_in_a_reason_makes_no_cause_of_its_own() {
+    assert_eq!(cause_of("late at 2026-01-05T00:59:59Z"), cause_of("late at 2026-01-06T13:00:00.250Z"));
+}
