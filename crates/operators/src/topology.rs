@@ -109,6 +109,9 @@ impl<'a> Instance<'a> {
                 let need = SourceNeed::Windows { can_correct: self.corrections() != Corrections::None };
                 builder.adapt_sources(&self.origins(&node.inputs), need)?;
             }
+            if node.sorts_by_event_time() {
+                builder.adapt_sources(&self.origins(&node.inputs), SourceNeed::Windows { can_correct: false })?;
+            }
             if matches!(node.operator, Operator::Current(_)) {
                 builder.adapt_sources(&self.origins(&node.inputs[1..]), SourceNeed::Backlog)?;
             }

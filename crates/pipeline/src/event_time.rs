@@ -40,6 +40,17 @@ pub(crate) fn closes_windows(component: &Component) -> bool {
     query.lowered().nodes.iter().any(PhysicalNode::closes_windows)
 }
 
+/// Returns `true` for a query with an `OVER` in the order of event time.
+fn sorts_by_event_time(component: &Component) -> bool {
+    let Kind::Query { query, .. } = &component.kind else { return false };
+    query.lowered().nodes.iter().any(PhysicalNode::sorts_by_event_time)
+}
+
+/// Returns `true` for a query that emits nothing while event time stands still.
+fn awaits_watermark(component: &Component) -> bool {
+    closes_windows(component) || sorts_by_event_time(component)
+}
+
 fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
     time.idle_after = keys.idle_after.map_or(time.idle_after, |after| after.0);
     time.max_future = keys.max_future.map_or(time.max_future, |limit| limit.0);
@@ -65,7 +76,7 @@ impl Pipeline {
     /// It would wait with the spout's windows, so no default suits both.
     pub(crate) fn timed_operator(&self, spout: &Component) -> Option<&Component> {
         let follows_spout = |bolt: &&Component| {
-            self.upstream(bolt).any(|it| it.id == spout.id) && !self.upstream(bolt).any(closes_windows)
+            self.upstream(bolt).any(|it| it.id == spout.id) && !self.upstream(bolt).any(awaits_watermark)
         };
         let is_timed = |it: &&Component| {
             it.is_stateful()
@@ -91,7 +102,11 @@ impl Pipeline {
 
         let diverts = self.declared_time_of(spout)?.on_late == OnLate::Divert;
         let is_fed = |bolt: &&Component| self.upstream(bolt).any(|it| it.id == spout.id);
-        self.components.iter().filter(|it| closes_windows(it)).filter(is_fed).find_map(|bolt| {
+        self.components.iter().filter(|it| awaits_watermark(it)).filter(is_fed).find_map(|bolt| {
+            if sorts_by_event_time(bolt) {
+                return Some(format!("`{}` could not correct the results of its OVER", bolt.id));
+            }
+
             let cause = if diverts {
                 format!("`{}` diverts late rows", spout.id)
             } else {

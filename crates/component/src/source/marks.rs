@@ -45,7 +45,14 @@ impl Task {
         if self.is_timed_by_own_clock() {
             self.tracker.follow_clock(self.clock.timestamp(now_ns));
         }
+
+        self.tracker.delivered_ns = self.shared.delivered_ns.load(Relaxed);
         self.tracker.update(now_ns, std::mem::take(&mut self.polled));
+        self.shared.delivered_ns.fetch_max(self.tracker.delivered_ns, Relaxed);
+        if self.forwards_late_rows() {
+            self.stalled_at = self.shared.stalls.lock().report(self.index, self.tracker.stalled_at, now_ns);
+        }
+
         self.aligner.unmarked = 0;
         // Align the splits with the source's slowest split in this slot, unless they already follow a bolt's watermark.
         if self.settings.rewind != Rewind::Never {
@@ -71,7 +78,7 @@ impl Task {
 
     /// Queues the watermark if it has changed. The watermark never passes a row that may still be emitted or replayed.
     pub(super) fn queue_marks(&mut self, now_ns: u64) {
-        let mark = match self.window.watermark(self.settings.replay) {
+        let mut mark = match self.window.watermark(self.settings.replay) {
             // A source without event time must not hold back the other inputs of its receivers.
             _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
             Some(held) => (held, false),
@@ -80,6 +87,14 @@ impl Task {
             None if self.has_no_more_splits() => (self.tracker.watermark, false),
             None => (self.tracker.watermark, self.tracker.idle),
         };
+
+        if let Some(stalled_at) = self.stalled_at {
+            mark.0 = mark.0.min(stalled_at);
+            if self.mark.0 > stalled_at {
+                self.outbox.push_back(Mark::Rewind(stalled_at));
+            }
+        }
+
         if std::mem::replace(&mut self.mark, mark) == mark {
             return;
         }

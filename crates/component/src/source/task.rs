@@ -123,6 +123,8 @@ pub(super) struct Task {
     /// The last watermark sent, and whether the task was idle. The next mark may be sent at `mark_ns`.
     pub mark: (Timestamp, bool),
     pub mark_ns: u64,
+    /// The watermark at which a paused split of any task holds the source.
+    pub stalled_at: Option<Timestamp>,
     /// The last floor sent.
     pub floor: Option<Timestamp>,
     /// Marks that must be sent before any more rows. Each call of `next` can send only one.
@@ -192,6 +194,7 @@ impl Task {
             opening: Some(opening),
             mark: (Timestamp::MIN, false),
             mark_ns: 0,
+            stalled_at: None,
             floor: None,
             outbox: VecDeque::new(),
             waiting: false,

@@ -47,7 +47,8 @@ pub struct Rules {
     pub max_delay: Duration,
     /// The time after which a split that is caught up stops holding the watermark.
     pub idle_after: Duration,
-    /// Whether the watermark follows the clock while all splits are idle.
+    /// Whether the watermark follows the clock while all splits are idle. Otherwise it passes an idle split only if
+    /// others have continued.
     pub advance_when_idle: bool,
     /// Whether the task's watermark is rewound when a split that it has passed delivers records again.
     pub rewinds: bool,
@@ -65,12 +66,33 @@ struct SplitTime {
     settling: Option<(Timestamp, u64)>,
     /// The time for which the source has been polled without any activity on this split.
     quiet_ns: u64,
+    /// The part of that time in which the source's other splits have continued.
+    alone_ns: u64,
     /// Whether the split has had any activity since the last update.
     touched: bool,
     /// An event time that this split had reached earlier, and the time of that sample. The split is paused if the
     /// slowest split takes too long to reach it.
     lead: (Timestamp, u64),
     paused: bool,
+}
+
+impl SplitTime {
+    fn count_silence(&mut self, is_touched: bool, elapsed_ns: u64, others_continue: bool) {
+        if is_touched {
+            self.quiet_ns = 0;
+            self.alone_ns = 0;
+            return;
+        }
+
+        self.quiet_ns += elapsed_ns;
+        if others_continue {
+            self.alone_ns += elapsed_ns;
+        }
+    }
+}
+
+fn lower(lowest: &mut Option<Timestamp>, to: Timestamp) {
+    *lowest = Some(lowest.map_or(to, |lowest| lowest.min(to)));
 }
 
 /// The event time of one task.
@@ -89,6 +111,13 @@ pub struct Tracker {
     pub idle: bool,
     /// Whether the last update found all splits quiet.
     all_quiet: bool,
+    /// The time at which the source last delivered records. The caller raises it for those of other tasks.
+    pub delivered_ns: u64,
+    /// Whether the task has delivered records since the last update.
+    has_delivered: bool,
+    /// The watermark that the source's other tasks must not exceed, because a split of this one has paused. Receivers
+    /// would follow them once this task is idle.
+    pub stalled_at: Option<Timestamp>,
     updated_ns: u64,
 }
 
@@ -104,6 +133,9 @@ impl Tracker {
             may_be_passed: true,
             idle: false,
             all_quiet: false,
+            delivered_ns: 0,
+            has_delivered: false,
+            stalled_at: None,
             updated_ns: 0,
         }
     }
@@ -118,6 +150,7 @@ impl Tracker {
             is_gone: false,
             settling: None,
             quiet_ns: 0,
+            alone_ns: 0,
             touched: true,
             lead,
             paused: false,
@@ -159,6 +192,8 @@ impl Tracker {
     /// Records that a split has delivered `records`, of which `behind` were behind its watermark.
     pub fn read(&mut self, split: usize, clock: SplitClock, (records, behind): (usize, usize)) {
         self.set_status(split, Status::Reading);
+        self.has_delivered |= records > 0;
+
         let split = &mut self.splits[split];
         let scale = if split.recent.0 >= RECENT_RECORDS { 2 } else { 1 };
         split.recent = (split.recent.0 / scale + records, split.recent.1 / scale + behind);
@@ -226,29 +261,62 @@ impl Tracker {
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
         let passed_ns = elapsed_ns.min(MAX_QUIET_STEP_NS);
         let elapsed_ns = if polled { elapsed_ns.min(MAX_QUIET_STEP_NS) } else { 0 };
-        let (mut lowest, mut highest, mut all_quiet) = (None::<Timestamp>, Timestamp::MIN, true);
-        let mut floor = None::<Timestamp>;
+
+        if std::mem::take(&mut self.has_delivered) {
+            self.delivered_ns = now_ns;
+        }
+        // A pause of the whole source counts for half of `idle_after`. That leaves each split time to resume.
+        let is_continuing = Duration::from_nanos(now_ns.saturating_sub(self.delivered_ns)) < idle_after / 2;
+
+        let mut lowest = None;
+        let mut highest = Timestamp::MIN;
+        let mut floor = None;
+        let mut stalled = None;
+        let mut all_quiet = true;
+        self.idle = true;
+
         for split in &mut self.splits {
             let touched = std::mem::take(&mut split.touched);
-            split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns };
-            let at_end = matches!(split.status, Status::CaughtUp | Status::Finished);
+            split.count_silence(touched, elapsed_ns, is_continuing);
             split.settling = split.settling.and_then(|(high, left_ns)| Some((high, left_ns.checked_sub(passed_ns)?)));
-            lowest = lowest.into_iter().chain(split.settling.map(|(high, _)| high)).min();
-            let quiet =
-                split.settling.is_none() && at_end && !touched && Duration::from_nanos(split.quiet_ns) >= idle_after;
+
+            let silence = Duration::from_nanos(split.quiet_ns);
+            let at_end = matches!(split.status, Status::CaughtUp | Status::Finished);
+            let quiet = split.settling.is_none() && at_end && !touched && silence >= idle_after;
             let follows_jumps = quiet || at_end && split.quiet_ns >= UNCONFIRMED_NS;
             let high = if follows_jumps { split.clock.newest() } else { split.clock.high() };
-            if split.status != Status::Finished && !split.is_gone {
-                floor = Some(floor.unwrap_or(Timestamp::MAX).min(split.clock.high()));
-                lowest = lowest.into_iter().chain((!quiet).then_some(high)).min();
-            }
             highest = highest.max(high);
             all_quiet &= quiet;
+
+            if let Some((high, _)) = split.settling {
+                lower(&mut lowest, high);
+                self.idle = false;
+            }
+            if split.status == Status::Finished || split.is_gone {
+                continue;
+            }
+
+            lower(&mut floor, split.clock.high());
+            self.idle &= quiet;
+
+            let is_awaited =
+                !advance_when_idle && high > Timestamp::MIN && Duration::from_nanos(split.alone_ns) < idle_after;
+            if is_awaited || !quiet {
+                lower(&mut lowest, high);
+            }
+            if is_awaited && at_end && silence >= idle_after / 2 {
+                lower(&mut stalled, high);
+            }
         }
+
         self.floor = if self.splits.is_empty() { Timestamp::MAX } else { floor.unwrap_or(highest) - max_delay };
-        self.idle = lowest.is_none();
         self.may_be_passed |= self.idle;
         self.watermark = self.watermark.max(lowest.unwrap_or(highest) - max_delay);
+        // The other tasks also wait until the rewind of a split that has resumed has reached the receivers.
+        if stalled.is_some() || !self.is_settling() {
+            self.stalled_at = stalled.map(|high| self.watermark.max(high - max_delay));
+        }
+
         let was_quiet = std::mem::replace(&mut self.all_quiet, all_quiet);
         if advance_when_idle && all_quiet && was_quiet && self.watermark > Timestamp::MIN {
             self.watermark += Duration::from_nanos(elapsed_ns);
@@ -282,12 +350,12 @@ impl Tracker {
     }
 }
 
-/// The slowest split of each task in a slot.
+/// An event time of each task in a slot, such as that of its slowest split.
 #[derive(Debug, Default)]
 pub struct Alignment(BTreeMap<usize, (Timestamp, u64)>);
 
 impl Alignment {
-    /// Records a task's slowest split, and returns the slowest of all tasks that have reported recently.
+    /// Records a task's time, and returns the lowest of all tasks that have reported recently.
     pub fn report(&mut self, task: usize, slowest: Option<Timestamp>, now_ns: u64) -> Option<Timestamp> {
         self.0.retain(|other, (_, at_ns)| *other != task && now_ns.saturating_sub(*at_ns) < STALE_NS);
         self.0.extend(slowest.map(|slowest| (task, (slowest, now_ns))));

@@ -531,6 +531,7 @@ fn only_plain_counts_and_sums_add_up() {
     for rest in ["HAVING count(*) > 1", "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY k) = 1"] {
         assert_eq!((additive("count(*)", rest), can_complete(&query("count(*)", rest))), (None, false), "{rest}");
     }
+    assert_eq!(additive_columns(&plan(SESSIONS)), None);
     let through = |sql| additive_columns_through(&plan(sql), "a", &[2].into()).map(Vec::from_iter);
     assert_eq!(through("SELECT n, k FROM a WHERE k <> 'x'"), Some(vec![0]));
     assert_eq!(through("SELECT k, sum(n) FROM a GROUP BY k"), Some(vec![]));

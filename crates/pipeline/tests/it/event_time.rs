@@ -31,6 +31,25 @@ fn the_clock_closes_only_a_window_that_can_be_corrected() {
 }
 
 #[test]
+fn sessions_and_ordered_rows_wait_for_a_producer_that_stalls() {
+    let live = |sql: &str, rest: &str| with_query(sql, rest).replace("in.jsonl\"", "in.jsonl\"\nfollow = true");
+    let waiting = |file: &str| valid(file, &[]).plan().unwrap().waiting_sources;
+
+    let sessions = live(&COUNT.replace("TUMBLE", "SESSION"), "");
+    assert!(waiting(&sessions)["s"].contains("`out` cannot remove a result"));
+    let changes = sessions.replace("type = \"stdout\"", "type = 'stdout'\nformat = 'debezium-json'");
+    assert!(waiting(&changes).is_empty());
+
+    let running = "SELECT k, at, sum(n) OVER (PARTITION BY k ORDER BY at) AS total FROM s";
+    assert!(waiting(&live(running, ""))["s"].contains("its OVER"));
+
+    // An alert after the OVER has no rows while that waits, so the file has nothing to choose.
+    let alert = "[bolt.high]\ntype = 'alert'\ninput = 'q'\nkey = ['k']\nwhen = 'total > 5'";
+    valid(&live(running, alert), &[]).require_choices().unwrap();
+    assert!(waiting(&live(running, alert)).contains_key("s"));
+}
+
+#[test]
 fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     let behaviour = |sql: &str, sink: &str, rest: &str| {
         let file = with_query(sql, rest).replace("in.jsonl\"", "in.jsonl\"\nfollow = true");

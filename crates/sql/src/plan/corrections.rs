@@ -62,6 +62,8 @@ fn trace(plan: &PhysicalPlan, input: Option<(&str, &Columns)>) -> Option<Columns
         };
         let partial: Columns = node.inputs.iter().filter_map(of).flatten().collect();
         let output = match &node.operator {
+            // The rows after a pause can move a session's bounds, so its parts would look like different sessions.
+            Operator::Window(WindowAggregate { window: Window::Session { .. }, .. }) if input.is_none() => return None,
             Operator::Window(WindowAggregate { aggregation: calls, .. }) if input.is_none() => {
                 calls.aggregates.iter().all(Aggregate::is_additive).then_some(())?;
                 let first = calls.keys + WINDOW_COLUMNS.len();

@@ -176,6 +176,11 @@ impl PhysicalNode {
         self.operator.physical().closes_windows()
     }
 
+    /// Returns `true` for an `OVER` that holds each row until the watermark has passed it. It cannot correct a result.
+    pub fn sorts_by_event_time(&self) -> bool {
+        matches!(self.operator, Operator::Over(_)) && self.drops_late_rows() && !self.closes_windows()
+    }
+
     /// Returns `true` if the node keeps state by event time, so that a row can be too late for it.
     pub fn drops_late_rows(&self) -> bool {
         self.operator.physical().drops_late_rows()

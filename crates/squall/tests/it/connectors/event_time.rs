@@ -167,6 +167,34 @@ async fn following_the_clock_can_be_turned_off() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_source_passes_a_paused_split_only_while_others_continue() {
+    for (on_late, tasks) in [(OnLate::Divert, 1), (OnLate::Forward, 1), (OnLate::Forward, 2), (OnLate::Forward, 3)] {
+        let topic = Topic::live([100..101, 200..201]);
+        let (topology, marks) = watching(&topic, event_time().on_late(on_late).advance_when_idle(false), tasks);
+        let slot = start(topology, &simulated()).await;
+        pass_seconds(300).await;
+        assert_eq!(last(&marks), at(95), "{tasks}");
+
+        // The newer split resumes first.
+        for second in 1..=10 {
+            topic.append(1, [row(200 + second)]);
+            pass_seconds(1).await;
+        }
+        topic.append(0, [row(101)]);
+        pass_seconds(300).await;
+        assert_eq!(last(&marks), at(96), "{tasks}");
+
+        // Rare rows count too.
+        for minute in 1..=3 {
+            topic.append(1, [row(210 + minute)]);
+            pass_seconds(60).await;
+        }
+        assert_eq!(last(&marks), at(208), "{tasks}");
+        drain(slot).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_watermark_waits_for_rows_that_may_be_replayed() {
     let topic = Topic::live([0..5_000, 0..0]);
     let (mut topology, marks) = watching(&topic, event_time().idle_after(Duration::from_secs(1)), 1);

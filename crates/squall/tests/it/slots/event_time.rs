@@ -235,6 +235,10 @@ async fn a_task_that_moves_while_a_split_is_idle_keeps_its_floor_and_peak() {
     topology.bolt("bounds", move || Bounds(log.clone())).fields("relay", ["n"]);
     let place = |slot| -> Place { Arc::new(move |component, _| Some(if component == "in" { 0 } else { slot })) };
     let mut cluster = Cluster::start(topology, &simulated(), 3, &place(1)).await;
+    for n in 100..110 {
+        topic.append(1, [row(n)]);
+        pass_seconds(1).await;
+    }
     pass_seconds(10).await;
     let [floor, peak] = *seen.all().last().unwrap();
     assert!(floor.is_some() && floor < peak, "{floor:?} {peak:?}");
