@@ -106,10 +106,12 @@ fn a_stopped_run_reports_its_open_windows() {
     let added = add_query(&mut builder, "q", &query, QueryOptions::default());
     assert_eq!(added.components, ["q.combine", "q"]);
     let runner = Runner::new(builder.build().expect("valid")).without_signals();
-    let stopper = runner.stopper();
+    // A second request would cut the drain short.
+    let mut stopper = Some(runner.stopper());
     let outcome = runner
         .every(Duration::from_millis(10), move |progress| {
-            if progress.snapshot.component("a").is_some_and(|spout| spout.total.emitted == 8_000) {
+            let has_emitted = progress.snapshot.component("a").is_some_and(|spout| spout.total.emitted == 8_000);
+            if let Some(stopper) = stopper.take_if(|_| has_emitted) {
                 stopper.stop();
             }
         })

@@ -100,8 +100,8 @@ fn no_row_overtakes_the_output_that_a_task_owes_from_before_a_rescale() {
             sink.parallelism(tasks).set(&BACKLOG_LIMIT, 1 << 20).fields("in", ["n"]);
 
             topic.append(0, rows.map(row));
-            let run = start(&topology.build().unwrap().with_store(store.clone())).await;
-            sleep(MINUTE).await;
+            let mut run = start(&topology.build().unwrap().with_store(store.clone())).await;
+            assert!(timeout(MINUTE, &mut run.ended).await.is_err());
             assert!(topic.is_committed(), "checkpoints must go on");
             run
         };
@@ -118,8 +118,7 @@ fn no_row_overtakes_the_output_that_a_task_owes_from_before_a_rescale() {
             assert!(numbers(&target).iter().all(|n| *n < 20), "{before} to {after}: {:?}", numbers(&target));
 
             target.state().cut_off_task = None;
-            sleep(MINUTE).await;
-            run.slot.kill().await;
+            crash_after(run, MINUTE).await;
         });
         assert_eq!(numbers(&target), Vec::from_iter(0..60), "{before} to {after}");
     }
