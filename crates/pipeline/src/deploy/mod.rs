@@ -20,7 +20,8 @@ use squall_control::edit::{PLAN, Plan};
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::setting::Setting;
 use squall_types::topology::settings::{
-    GUARANTEES, LISTENS, OPEN_TIMEOUT, OUTLINE, PIPELINE, PipelineFile, ROLLBACK_ON_FAILURES, SinkGuarantee,
+    GUARANTEES, LISTENS, OPEN_TIMEOUT, OUTLINE, PIPELINE, PipelineFile, ROLLBACK_ON_FAILURES, SINGLE_TASK,
+    SinkGuarantee,
 };
 use squall_types::topology::{Config, Topology};
 
@@ -199,6 +200,9 @@ impl Pipeline {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
             if self.component(part.id.as_str()).and_then(Component::source_facts).is_some_and(|facts| facts.listens) {
                 LISTENS.write(&mut part.config, true);
+            }
+            if self.component(part.id.as_str()).is_some_and(Component::is_single_task) {
+                SINGLE_TASK.write(&mut part.config, true);
             }
         }
 

@@ -33,6 +33,10 @@ fn a_slot_rebuilds_the_submitted_topology() {
     assert_eq!((&outline[1]["type"], &outline[1]["columns"][2]["type"]), (&"sql".into(), &"int".into()), "{outline}");
     submitted.config.remove(squall::GUARANTEES_SETTING);
     submitted.config.remove("squall.plan").unwrap();
+    for component in &mut submitted.components {
+        let is_single = component.config.remove("squall.single_task").is_some();
+        assert_eq!(is_single, ["s", "out"].contains(&component.id.as_str()));
+    }
     assert_eq!(rebuilt.topology(), &submitted);
     let bolt = submitted.components.iter().find(|it| it.id.as_str() == "q").unwrap();
     assert_eq!((submitted.components[0].parallelism, bolt.parallelism, bolt.tasks), (1, 3, 12));

@@ -28,6 +28,8 @@ pub const EARLY_COMMIT: Setting<bool> = Setting::new("squall.early_commit");
 pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GUARANTEES_SETTING);
 /// Whether a topology with checkpoints also tracks its rows with acks.
 pub const KEEP_ACKS: Setting<bool> = Setting::new("squall.keep_acks");
+/// Whether a component works only as one task.
+pub const SINGLE_TASK: Setting<bool> = Setting::new("squall.single_task");
 /// Whether a source accepts connections, so that its clients depend on the worker that it runs on.
 pub const LISTENS: Setting<bool> = Setting::new("squall.listens");
 /// Whether a program has turned checkpoints off, and so accepts that a crash loses its keyed state.

@@ -229,9 +229,9 @@ fn the_summary_counts_a_pipeline_that_is_refused_after_the_check() {
     ["a", "b"].iter().for_each(|name| site.write(&format!("repo/{name}.toml"), &counter(name)));
     site.run("apply repo").expect(0, "2 created");
 
-    // Each update fits alone, but the first holds the only spare slot for a minute.
+    // Each update fits alone, but the first holds the only spare slot for a minute. A rebuild would free it sooner.
     ["a", "b"].iter().for_each(|name| site.edit(&format!("repo/{name}.toml"), "< 100", "< 50"));
-    let printed = site.run("apply repo --wait-timeout 1s").expect(1, "repo/b.toml");
+    let printed = site.run("apply repo --from-now-on --wait-timeout 1s").expect(1, "repo/b.toml");
 
     // The first update may not have finished within the timeout.
     let summaries = ["1 updated, 0 removed, 0 unchanged, 1 failed", "0 updated, 0 removed, 0 unchanged, 2 failed"];
@@ -257,6 +257,7 @@ fn the_first_apply_of_a_submitted_pipeline_keeps_its_folder() {
 fn renames_keep_the_counts_and_a_copy_is_refused() {
     let site = with_counters(&["a"]);
     count_one_more(&site, &["a"]);
+    site.run("rebalance a --parallelism rows=2").expect(1, "`rows` runs as one task");
 
     let renamed = counter("a").replace("rows", "events").replace("counts", "totals") + "[deploy]\nkeep_old = '0s'\n";
     site.write("repo/a.toml", &renamed);

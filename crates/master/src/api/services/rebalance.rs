@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use squall_control::{Deployed, Rebalance, State, Submit};
 use squall_proto::v1;
+use squall_types::codes;
+use squall_types::topology::settings::SINGLE_TASK;
 
 use super::upgrade::UpgradeOptions;
 use super::{overrides, read};
-use crate::api::fault::Answer;
+use crate::api::fault::{Answer, Fault};
 
 /// The options for a version that runs the same program, so that the old version needs no standby period.
 pub(crate) const SAME_PROGRAM: UpgradeOptions = UpgradeOptions {
@@ -31,6 +33,15 @@ pub(crate) fn with_enough_tasks(state: &State, rebalance: &Rebalance) -> Answer<
         asked.any(|(id, executors)| topology.tasks(id).is_some_and(|tasks| tasks < *executors))
     };
     let Some(topology) = topology.filter(|it| too_few(it)) else { return Ok(None) };
+
+    for component in topology.shape().checked().components() {
+        let grows = rebalance.parallelism.get(&component.id).is_some_and(|executors| *executors > 1);
+        if grows && SINGLE_TASK.is_set(&component.config) {
+            let cause = format!("`{}` runs as one task", component.id);
+            let next_step = "leave it out, and give more executors to the components that read it";
+            return Err(Fault::new(tonic::Code::FailedPrecondition, codes::BAD_REQUEST, cause, next_step));
+        }
+    }
 
     let next_step = "raise the component's setNumTasks or parallelism hint, and repeat `squall jar` with --update";
     super::storm_jar::refuse(topology, "have more executors than tasks", next_step)?;
