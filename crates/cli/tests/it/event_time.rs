@@ -60,6 +60,18 @@ fn only_a_closed_window_drops_a_row_and_the_summary_says_how_to_keep_it() {
 }
 
 #[test]
+fn a_late_row_of_over_has_the_names_of_its_input() {
+    let file = counting("10s", "", &sink("q.late"));
+    let windows = "window_start, count(*) AS n FROM TUMBLE(s, at, '10s') GROUP BY window_start";
+    let file = file.replace(windows, "sum(n) OVER (ORDER BY at ROWS 2 PRECEDING) AS n FROM s");
+    let folder = Folder::with(&[("t.toml", &file), ("in.jsonl", &lines([100, 101, 70]))]);
+    folder.run("run t.toml", 0);
+
+    let late: serde_json::Value = serde_json::from_str(&folder.read("other.jsonl")).unwrap();
+    assert_eq!(late["record"], r#"{"n":70,"at":"2026-01-31T08:01:10Z"}"#);
+}
+
+#[test]
 fn late_rows_are_kept_until_a_rebuild_counts_them() {
     let file = counting("10s", "", "");
     let file = format!("{}[result.counts]\ninput = 'q'\nkeep = '7d'", file.split_once("[sink.").unwrap().0);

@@ -309,16 +309,23 @@ impl OverBolt {
     }
 
     /// Returns `true` if the row is on time. Otherwise it is rejected or reported as late.
-    fn admit(&mut self, key: &[Value], row: &[Value], out: &mut Collector<'_>) -> Result<bool> {
+    fn admit(&mut self, input: &[Value], out: &mut Collector<'_>) -> Result<bool> {
         let Some(late) = &mut self.late else { return Ok(true) };
 
-        let columns = self.over.order.len();
-        let shown = (&self.output.columns()[columns..], &row[columns..]);
+        let (key, row) = input.split_at(self.keys);
         let time = match self.over.mode {
             OverMode::Window { key: window, offset } => event_time(&key[window]).map(|time| time + offset),
             OverMode::InOrder | OverMode::Updating => event_time(&row[0]),
         };
-        let Ok(time) = time.inspect_err(|reason| out.reject_row(shown.0, shown.1, reason)) else { return Ok(false) };
+        let time = match time {
+            Ok(time) => time,
+            Err(reason) => {
+                let (names, values) = as_read(&self.over, input);
+                out.reject_row(&names, &values, reason);
+                return Ok(false);
+            }
+        };
+
         let mut is_late = time < late.admit(out).micros();
         if !is_late && out.watermark_peak().is_some_and(|peak| time < peak.micros()) {
             is_late = match &self.closed {
@@ -328,10 +335,16 @@ impl OverBolt {
         }
         if is_late {
             let at = Timestamp::from_micros(time);
-            late.drop_row(out, shown, at, &format!("the watermark has passed its event time {at}"));
+            let (names, values) = as_read(&self.over, input);
+            late.drop_row(out, (&names, &values), at, &format!("the watermark has passed its event time {at}"));
         }
         Ok(!is_late)
     }
+}
+
+/// Returns the names and values of a row's columns as the query has read them.
+fn as_read(over: &OverWindow, input: &[Value]) -> (Vec<String>, Vec<Value>) {
+    over.input_columns.iter().map(|(name, position)| (name.clone(), input[*position].clone())).unzip()
 }
 
 impl Builtin for OverBolt {
@@ -401,12 +414,12 @@ impl Builtin for OverBolt {
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let (row, weight) = split_weight(tuple.values())?;
-        let (key, row) = row.split_at(self.keys);
-        if !self.admit(key, row, out)? {
+        let (input, weight) = split_weight(tuple.values())?;
+        if !self.admit(input, out)? {
             return Ok(());
         }
 
+        let (key, row) = input.split_at(self.keys);
         match self.gathered.as_mut().map(|gathered| gathered.add(&self.over, key, row, weight, out)) {
             Some(Added::NeedsTimer) => return Ok(self.state.timers.set(out, key, Timestamp::MAX)?),
             Some(Added::Held) => return Ok(()),

@@ -69,6 +69,8 @@ pub struct OverWindow {
     pub mode: OverMode,
     /// Whether the first sort key is a time of arrival, so that rows with equal times are in the order of arrival.
     pub by_arrival: bool,
+    /// The name and position of each of the query's input columns that a row still has. A late row is shown with these.
+    pub input_columns: Vec<(String, usize)>,
 }
 
 impl OverWindow {
@@ -273,6 +275,17 @@ impl OverNode<'_> {
         (items, names)
     }
 
+    /// Returns the name and position of each input column among `items`, in the order of the input.
+    fn input_columns(&self, items: &[Item]) -> Vec<(String, usize)> {
+        let mut found = Vec::new();
+        for (index, column) in self.input.columns.iter().enumerate() {
+            if let Some(position) = items.iter().position(|item| matches!(item, Item::Column(it) if *it == index)) {
+                found.push((column.name.clone(), position));
+            }
+        }
+        found
+    }
+
     fn feed(&self, lowering: &mut Lowering<'_>, items: &[Item]) -> usize {
         let flow = lowering.flow_for(self.input, items);
         lowering.feed(flow, items, numbered("field", items.len()).collect())
@@ -372,6 +385,7 @@ impl OverNode<'_> {
             limit,
             mode,
             by_arrival,
+            input_columns: self.input_columns(&items),
         });
         flow.keyed(keys, operator, layout).updating(input.updates, plan.updates)
     }
