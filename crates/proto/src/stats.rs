@@ -26,7 +26,7 @@ impl From<&v1::Spread> for Spread {
 
 impl From<Mark> for v1::EventTime {
     fn from(mark: Mark) -> Self {
-        Self { watermark: mark.watermark().map(Timestamp::micros), idle: matches!(mark, Mark::Idle(_)) }
+        Self { watermark: mark.watermark().map(Timestamp::micros), idle: mark.is_idle() }
     }
 }
 

@@ -41,6 +41,14 @@ pub enum Mark {
     /// The sender is idle, at this watermark if it has one. It does not hold back its receivers until it sends another
     /// watermark.
     Idle(Option<Timestamp>),
+    /// The sender is idle, but its producer may only have stalled. It holds back its receivers until another sender has
+    /// continued and the grace period has passed.
+    Paused {
+        /// The sender's watermark, or [`Timestamp::MIN`] if it has none.
+        at: Timestamp,
+        /// The time that the sender gets to resume, in milliseconds.
+        grace_ms: u32,
+    },
     /// The lowest time to which the sender's watermark can go back. It is sent before the watermark.
     Floor(Timestamp),
     /// The sender is active again, and withdraws the watermarks that it sent above this time.
@@ -60,7 +68,29 @@ impl Mark {
         match self {
             Self::Watermark(to) => Some(to),
             Self::Idle(to) => to,
+            Self::Paused { at, .. } => (at > Timestamp::MIN).then_some(at),
             Self::Floor(_) | Self::Rewind(_) | Self::Barrier(_) | Self::Ended(_) | Self::Left(_) => None,
+        }
+    }
+
+    /// Returns `true` if the sender is idle, which includes a pause.
+    pub fn is_idle(self) -> bool {
+        matches!(self, Self::Idle(_) | Self::Paused { .. })
+    }
+
+    /// Returns `true` for a mark that replaces its sender's watermark and state of idleness.
+    pub fn is_event_time(self) -> bool {
+        self.is_idle() || matches!(self, Self::Watermark(_))
+    }
+
+    /// Applies `change` to the watermark of an event-time mark. Other marks are unchanged.
+    #[must_use]
+    pub fn map_watermark(self, change: impl FnOnce(Timestamp) -> Timestamp) -> Self {
+        match self {
+            Self::Watermark(to) => Self::Watermark(change(to)),
+            Self::Idle(to) => Self::Idle(to.map(change)),
+            Self::Paused { at, grace_ms } => Self::Paused { at: change(at), grace_ms },
+            other => other,
         }
     }
 
@@ -83,9 +113,8 @@ impl Mark {
     pub fn after(self, previous: Option<Self>) -> Self {
         let before = previous.and_then(Self::watermark);
         match self {
-            Self::Watermark(to) => Self::Watermark(before.map_or(to, |before| before.max(to))),
-            Self::Idle(to) => Self::Idle(to.max(before)),
-            other => other,
+            Self::Idle(None) => Self::Idle(before),
+            other => other.map_watermark(|to| before.map_or(to, |before| before.max(to))),
         }
     }
 

@@ -180,7 +180,7 @@ impl From<&rates::Component> for ComponentMetrics {
             gauges: it.gauges.clone(),
             texts: it.texts.clone(),
             watermark: it.mark().and_then(Mark::watermark).map(watermark),
-            idle: matches!(it.mark(), Some(Mark::Idle(_))),
+            idle: it.mark().is_some_and(Mark::is_idle),
             lag: it.lag(),
             unread: it.unread(),
             rejected: count("rejected"),

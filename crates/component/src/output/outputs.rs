@@ -590,7 +590,7 @@ impl Outputs {
     /// Appends a mark on every edge that carries marks. The caller must have routed and flushed all earlier rows.
     pub fn mark(&mut self, mark: Mark) {
         match mark {
-            Mark::Watermark(_) | Mark::Idle(_) => self.marks[1] = Some(mark),
+            _ if mark.is_event_time() => self.marks[1] = Some(mark),
             Mark::Rewind(to) => self.marks[1] = self.marks[1].map(|mark| mark.rewound(to)),
             Mark::Floor(_) => self.marks[0] = Some(mark),
             _ => {}

@@ -169,7 +169,7 @@ impl<S: Spout> Replay<S> {
             }
         };
         self.keep(out);
-        self.idle = mark.map_or(self.idle, |mark| matches!(mark, Mark::Idle(_)));
+        self.idle = mark.map_or(self.idle, Mark::is_idle);
         if let Some(to) = mark.and_then(Mark::watermark) {
             self.held.mark(to);
         }

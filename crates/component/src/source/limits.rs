@@ -53,10 +53,8 @@ impl Limits {
     /// Lowers a mark to the old version's. A split that the replay has finished gets more rows afterwards.
     pub fn lower(&self, mark: Mark) -> Mark {
         match mark {
-            Mark::Watermark(at) => Mark::Watermark(at.min(self.watermark)),
-            Mark::Idle(at) => Mark::Idle(at.map(|at| at.min(self.watermark))),
             Mark::Floor(at) => Mark::Floor(at.min(self.floor)),
-            other => other,
+            other => other.map_watermark(|at| at.min(self.watermark)),
         }
     }
 

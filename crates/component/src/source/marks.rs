@@ -46,12 +46,7 @@ impl Task {
             self.tracker.follow_clock(self.clock.timestamp(now_ns));
         }
 
-        self.tracker.delivered_ns = self.shared.delivered_ns.load(Relaxed);
         self.tracker.update(now_ns, std::mem::take(&mut self.polled));
-        self.shared.delivered_ns.fetch_max(self.tracker.delivered_ns, Relaxed);
-        if self.forwards_late_rows() {
-            self.stalled_at = self.shared.stalls.lock().report(self.index, self.tracker.stalled_at, now_ns);
-        }
 
         self.aligner.unmarked = 0;
         // Align the splits with the source's slowest split in this slot, unless they already follow a bolt's watermark.
@@ -71,35 +66,29 @@ impl Task {
     pub(super) fn rewind_for(&mut self, split: usize) -> bool {
         let Some(to) = self.tracker.rewind_for(split) else { return false };
         self.window.lower_watermarks(to);
-        self.mark = (self.mark.0.min(to), false);
+        self.mark = self.mark.rewound(to);
         self.outbox.push_back(Mark::Rewind(to));
         true
     }
 
     /// Queues the watermark if it has changed. The watermark never passes a row that may still be emitted or replayed.
     pub(super) fn queue_marks(&mut self, now_ns: u64) {
-        let mut mark = match self.window.watermark(self.settings.replay) {
+        let mark = match self.window.watermark(self.settings.replay) {
             // A source without event time must not hold back the other inputs of its receivers.
-            _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
-            Some(held) => (held, false),
+            _ if self.settings.event_time.is_none() => Mark::Idle(None),
+            Some(held) => Mark::Watermark(held),
             // Do not report the task as idle, because its final watermark follows. Other inputs could otherwise
             // overtake the results that this watermark releases.
-            None if self.has_no_more_splits() => (self.tracker.watermark, false),
-            None => (self.tracker.watermark, self.tracker.idle),
+            None if self.has_no_more_splits() => Mark::Watermark(self.tracker.watermark),
+            None => self.tracker.mark(),
         };
-
-        if let Some(stalled_at) = self.stalled_at {
-            mark.0 = mark.0.min(stalled_at);
-            if self.mark.0 > stalled_at {
-                self.outbox.push_back(Mark::Rewind(stalled_at));
-            }
-        }
 
         if std::mem::replace(&mut self.mark, mark) == mark {
             return;
         }
         self.mark_ns = now_ns + UPDATE_NS;
-        let (watermark, idle) = mark;
+
+        let watermark = mark.watermark().unwrap_or(Timestamp::MIN);
         if self.forwards_late_rows() {
             if self.floor.replace(self.tracker.floor) != Some(self.tracker.floor) {
                 self.outbox.push_back(Mark::Floor(self.tracker.floor));
@@ -113,7 +102,7 @@ impl Task {
                 self.shared.positions.mark_changed();
             }
         }
-        let reached = (watermark > Timestamp::MIN).then_some(watermark);
-        self.outbox.push_back(if idle { Mark::Idle(reached) } else { Mark::Watermark(watermark) });
+
+        self.outbox.push_back(mark);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -38,10 +38,6 @@ pub struct Shared {
     pub(super) participant: Option<Participant>,
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
-    /// The watermarks of the tasks in which a split has paused.
-    pub(super) stalls: Mutex<Alignment>,
-    /// The time at which a task last read records.
-    pub(super) delivered_ns: AtomicU64,
     backlogs: Mutex<Vec<Arc<Backlog>>>,
     followed: Mutex<Followed>,
 }
@@ -191,8 +187,6 @@ impl SourceRegistry {
             participant: self.participant.clone(),
             limiter: Mutex::default(),
             alignment: Mutex::default(),
-            stalls: Mutex::default(),
-            delivered_ns: AtomicU64::new(0),
             backlogs: Mutex::default(),
             followed: Mutex::default(),
         };

@@ -120,11 +120,9 @@ pub(super) struct Task {
     batch_ns: u64,
     /// Reports the task as opening, until its first splits are assigned and polled.
     pub opening: Option<HealthReporter>,
-    /// The last watermark sent, and whether the task was idle. The next mark may be sent at `mark_ns`.
-    pub mark: (Timestamp, bool),
+    /// The last event-time mark sent. The next may be sent at `mark_ns`.
+    pub mark: Mark,
     pub mark_ns: u64,
-    /// The watermark at which a paused split of any task holds the source.
-    pub stalled_at: Option<Timestamp>,
     /// The last floor sent.
     pub floor: Option<Timestamp>,
     /// Marks that must be sent before any more rows. Each call of `next` can send only one.
@@ -192,9 +190,8 @@ impl Task {
             update_ns: 0,
             batch_ns: context.clock().now_ns(),
             opening: Some(opening),
-            mark: (Timestamp::MIN, false),
+            mark: Mark::Watermark(Timestamp::MIN),
             mark_ns: 0,
-            stalled_at: None,
             floor: None,
             outbox: VecDeque::new(),
             waiting: false,
@@ -441,7 +438,8 @@ impl Task {
             self.splits.histories[split].iter_mut().for_each(|history| history.records += records as u64);
             self.tracker.read(split, times.clock, (records, times.behind));
             let size = (records, cursor.bytes() * records / (cursor.consumed() + cursor.remaining()));
-            if self.aligner.read(split, size, [self.tracker.split_watermark(split), self.mark.0, now]) {
+            let sent = self.mark.watermark().unwrap_or(Timestamp::MIN);
+            if self.aligner.read(split, size, [self.tracker.split_watermark(split), sent, now]) {
                 (self.update_ns, self.mark_ns) = (now_ns, now_ns);
             }
         }

@@ -82,7 +82,7 @@ impl<S: Spout> SpoutDriver<S> {
             // Route row by row, so that the tap sees the rows of several streams in the order of their ids.
             self.outputs.route(self.clock.now_ns(), &mut acks, true, |_, _| {});
         }
-        self.idle = mark.map_or(self.idle, |mark| matches!(mark, Mark::Idle(_)));
+        self.idle = mark.map_or(self.idle, Mark::is_idle);
         Ok(Called { ids, watermark: mark.and_then(Mark::watermark), next })
     }
 

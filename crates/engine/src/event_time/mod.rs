@@ -8,11 +8,13 @@
 //! support. A bolt never rewinds below its floor, so it needs to remember only the results above the floor.
 
 mod bolt;
+mod grace;
 mod lead;
 mod split;
 mod tracker;
 
 pub use bolt::BoltClock;
+pub use grace::Grace;
 pub use lead::{Lead, Pace};
 pub use split::SplitClock;
 pub use tracker::{Alignment, Rules, Status, Tracker};

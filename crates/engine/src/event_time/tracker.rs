@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall_types::Timestamp;
+use squall_types::{Mark, Timestamp};
 
-use super::SplitClock;
+use super::{Grace, SplitClock};
 
 /// The most that one update adds to a split's quiet time. A longer gap between updates is caused by back-pressure or a
 /// pause, and does not mean that the split is quiet.
@@ -54,6 +54,13 @@ pub struct Rules {
     pub rewinds: bool,
 }
 
+impl Rules {
+    /// Returns the time that an idle split gets to resume after another has continued.
+    fn grace(self) -> Duration {
+        self.idle_after / 2
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct SplitTime {
     clock: SplitClock,
@@ -66,29 +73,14 @@ struct SplitTime {
     settling: Option<(Timestamp, u64)>,
     /// The time for which the source has been polled without any activity on this split.
     quiet_ns: u64,
-    /// The part of that time in which the source's other splits have continued.
-    alone_ns: u64,
+    /// The period in which the split can resume, while it is idle.
+    grace: Grace,
     /// Whether the split has had any activity since the last update.
     touched: bool,
     /// An event time that this split had reached earlier, and the time of that sample. The split is paused if the
     /// slowest split takes too long to reach it.
     lead: (Timestamp, u64),
     paused: bool,
-}
-
-impl SplitTime {
-    fn count_silence(&mut self, is_touched: bool, elapsed_ns: u64, others_continue: bool) {
-        if is_touched {
-            self.quiet_ns = 0;
-            self.alone_ns = 0;
-            return;
-        }
-
-        self.quiet_ns += elapsed_ns;
-        if others_continue {
-            self.alone_ns += elapsed_ns;
-        }
-    }
 }
 
 fn lower(lowest: &mut Option<Timestamp>, to: Timestamp) {
@@ -111,13 +103,12 @@ pub struct Tracker {
     pub idle: bool,
     /// Whether the last update found all splits quiet.
     all_quiet: bool,
-    /// The time at which the source last delivered records. The caller raises it for those of other tasks.
-    pub delivered_ns: u64,
+    /// Whether a split still holds the watermark, although the task is idle.
+    is_awaited: bool,
+    /// The grace period of the splits without rows. It begins once another has some.
+    first_rows: Grace,
     /// Whether the task has delivered records since the last update.
     has_delivered: bool,
-    /// The watermark that the source's other tasks must not exceed, because a split of this one has paused. Receivers
-    /// would follow them once this task is idle.
-    pub stalled_at: Option<Timestamp>,
     updated_ns: u64,
 }
 
@@ -133,9 +124,9 @@ impl Tracker {
             may_be_passed: true,
             idle: false,
             all_quiet: false,
-            delivered_ns: 0,
+            is_awaited: false,
+            first_rows: Grace::default(),
             has_delivered: false,
-            stalled_at: None,
             updated_ns: 0,
         }
     }
@@ -150,7 +141,7 @@ impl Tracker {
             is_gone: false,
             settling: None,
             quiet_ns: 0,
-            alone_ns: 0,
+            grace: Grace::default(),
             touched: true,
             lead,
             paused: false,
@@ -257,27 +248,22 @@ impl Tracker {
 
     /// Recomputes the watermark. Set `polled` if the source could deliver records since the last update.
     pub fn update(&mut self, now_ns: u64, polled: bool) {
-        let Some(Rules { max_delay, idle_after, advance_when_idle, .. }) = self.rules else { return };
+        let Some(rules @ Rules { max_delay, idle_after, advance_when_idle, .. }) = self.rules else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
         let passed_ns = elapsed_ns.min(MAX_QUIET_STEP_NS);
         let elapsed_ns = if polled { elapsed_ns.min(MAX_QUIET_STEP_NS) } else { 0 };
 
-        if std::mem::take(&mut self.has_delivered) {
-            self.delivered_ns = now_ns;
-        }
-        // A pause of the whole source counts for half of `idle_after`. That leaves each split time to resume.
-        let is_continuing = Duration::from_nanos(now_ns.saturating_sub(self.delivered_ns)) < idle_after / 2;
-
+        let has_delivered = std::mem::take(&mut self.has_delivered);
         let mut lowest = None;
         let mut highest = Timestamp::MIN;
         let mut floor = None;
-        let mut stalled = None;
         let mut all_quiet = true;
         self.idle = true;
+        self.is_awaited = false;
 
         for split in &mut self.splits {
             let touched = std::mem::take(&mut split.touched);
-            split.count_silence(touched, elapsed_ns, is_continuing);
+            split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns };
             split.settling = split.settling.and_then(|(high, left_ns)| Some((high, left_ns.checked_sub(passed_ns)?)));
 
             let silence = Duration::from_nanos(split.quiet_ns);
@@ -299,27 +285,45 @@ impl Tracker {
             lower(&mut floor, split.clock.high());
             self.idle &= quiet;
 
-            let is_awaited =
-                !advance_when_idle && high > Timestamp::MIN && Duration::from_nanos(split.alone_ns) < idle_after;
+            if !quiet {
+                split.grace = Grace::default();
+            } else if has_delivered {
+                split.grace.begin(now_ns);
+            }
+
+            let grace = if high == Timestamp::MIN { self.first_rows } else { split.grace };
+            let is_awaited = !advance_when_idle && !grace.is_over(rules.grace(), now_ns);
+            self.is_awaited |= is_awaited;
             if is_awaited || !quiet {
                 lower(&mut lowest, high);
             }
-            if is_awaited && at_end && silence >= idle_after / 2 {
-                lower(&mut stalled, high);
-            }
         }
 
+        if highest > Timestamp::MIN {
+            self.first_rows.begin(now_ns);
+        }
         self.floor = if self.splits.is_empty() { Timestamp::MAX } else { floor.unwrap_or(highest) - max_delay };
         self.may_be_passed |= self.idle;
         self.watermark = self.watermark.max(lowest.unwrap_or(highest) - max_delay);
-        // The other tasks also wait until the rewind of a split that has resumed has reached the receivers.
-        if stalled.is_some() || !self.is_settling() {
-            self.stalled_at = stalled.map(|high| self.watermark.max(high - max_delay));
-        }
 
         let was_quiet = std::mem::replace(&mut self.all_quiet, all_quiet);
         if advance_when_idle && all_quiet && was_quiet && self.watermark > Timestamp::MIN {
             self.watermark += Duration::from_nanos(elapsed_ns);
+        }
+    }
+
+    /// Returns the mark that announces the watermark, and whether the task is idle.
+    pub fn mark(&self) -> Mark {
+        if !self.idle {
+            return Mark::Watermark(self.watermark);
+        }
+
+        match self.rules {
+            Some(rules) if self.is_awaited => {
+                let grace_ms = u32::try_from(rules.grace().as_millis()).unwrap_or(u32::MAX);
+                Mark::Paused { at: self.watermark, grace_ms }
+            }
+            _ => Mark::Idle((self.watermark > Timestamp::MIN).then_some(self.watermark)),
         }
     }
 
@@ -350,12 +354,12 @@ impl Tracker {
     }
 }
 
-/// An event time of each task in a slot, such as that of its slowest split.
+/// The slowest split of each task in a slot.
 #[derive(Debug, Default)]
 pub struct Alignment(BTreeMap<usize, (Timestamp, u64)>);
 
 impl Alignment {
-    /// Records a task's time, and returns the lowest of all tasks that have reported recently.
+    /// Records a task's slowest split, and returns the slowest of all tasks that have reported recently.
     pub fn report(&mut self, task: usize, slowest: Option<Timestamp>, now_ns: u64) -> Option<Timestamp> {
         self.0.retain(|other, (_, at_ns)| *other != task && now_ns.saturating_sub(*at_ns) < STALE_NS);
         self.0.extend(slowest.map(|slowest| (task, (slowest, now_ns))));

@@ -473,7 +473,7 @@ impl Chain {
             Mark::Rewind(to) => times.rewind(to),
             _ => self.nodes[node].metrics.event_times().set(received),
         }
-        times.set_idle(matches!(received, Mark::Idle(_)), now);
+        times.set_idle(received.is_idle(), now);
     }
 
     /// Calls `flush` on a node's tasks. Returns `true` if they emitted rows, which [`step`](Self::step) then processes.
@@ -545,12 +545,11 @@ impl Chain {
     /// Turns an idle mark into a watermark if the head has pending event-time timers, so that their output is not late.
     pub fn keep_active(&mut self, mark: Mark) -> Mark {
         let head = &mut self.nodes[0];
-        match mark {
-            Mark::Idle(to) if head.emits_on_event_timers && head.next_timer(TimeDomain::Event).is_some() => {
-                Mark::Watermark(to.unwrap_or(Timestamp::MIN))
-            }
-            other => other,
+        if mark.is_idle() && head.emits_on_event_timers && head.next_timer(TimeDomain::Event).is_some() {
+            return Mark::Watermark(mark.watermark().unwrap_or(Timestamp::MIN));
         }
+
+        mark
     }
 
     /// Returns the mark that a node receives when the head receives `mark`.
@@ -562,11 +561,9 @@ impl Chain {
     fn mark_from(&self, node: usize, mark: Mark) -> Mark {
         let delayed = |to| if to == Timestamp::MAX { to } else { to - self.nodes[node].watermark_delay };
         match self.mark_for(node, mark) {
-            Mark::Watermark(to) => Mark::Watermark(delayed(to)),
-            Mark::Idle(to) => Mark::Idle(to.map(delayed)),
             Mark::Floor(to) => Mark::Floor(delayed(to)),
             Mark::Rewind(to) => Mark::Rewind(delayed(to)),
-            other => other,
+            other => other.map_watermark(delayed),
         }
     }
 

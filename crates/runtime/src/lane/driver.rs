@@ -551,7 +551,7 @@ impl<H: Head> Lane<H> {
 
     /// Delivers a mark to every node, parents first, and forwards it behind their output.
     pub(super) async fn pass_watermark(&mut self, mut mark: Mark) {
-        let is_event_time = matches!(mark, Mark::Watermark(_) | Mark::Idle(_));
+        let is_event_time = mark.is_event_time();
         if is_event_time {
             self.chain.refresh_routes();
             if self.transfer.defer(&self.chain, mark) {

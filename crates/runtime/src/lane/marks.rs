@@ -109,9 +109,11 @@ impl Marks {
         if let Some(moving) = chain.newly_moving() {
             self.moves(&moving);
         }
+
+        let now_ns = chain.run.clock.now_ns();
         match mark {
-            Mark::Left(task) => self.left(task),
-            _ => self.advance(input, sender, chain.senders(input, sender), mark),
+            Mark::Left(task) => self.left(task, now_ns),
+            _ => self.advance(input, sender, chain.senders(input, sender), mark, now_ns),
         }
     }
 
@@ -129,7 +131,7 @@ impl Marks {
 
     /// Applies a task's deferred mark, once everything from its old location has arrived. Returns the mark to forward,
     /// if all sources have now reached it.
-    pub fn left(&mut self, task: TaskId) -> Option<Mark> {
+    pub fn left(&mut self, task: TaskId, now_ns: u64) -> Option<Mark> {
         let mut rises = None;
         for counted in self.inputs.iter_mut().flatten() {
             let Ok(at) = counted.sources.tasks.binary_search(&task) else { continue };
@@ -137,20 +139,20 @@ impl Marks {
             // The marks of both locations remain valid, so the next sender must not count as a restart.
             counted.remote_tasks[at].latest = None;
             let source = counted.source_of(at);
-            rises = reported.and_then(|mark| self.watermarks.advance(source, mark)).or(rises);
+            rises = reported.and_then(|mark| self.watermarks.advance(source, mark, now_ns)).or(rises);
         }
         rises
     }
 
     /// Applies a mark that `sender` sent on behalf of `tasks`. Returns the mark to forward, if all sources have now
     /// reached it.
-    pub fn advance(&mut self, input: u16, sender: u16, tasks: &[TaskId], mark: Mark) -> Option<Mark> {
+    pub fn advance(&mut self, input: u16, sender: u16, tasks: &[TaskId], mark: Mark, now_ns: u64) -> Option<Mark> {
         let counted = self.inputs[usize::from(input)].as_mut()?;
         if usize::from(sender) < counted.sources.lanes {
             let source = counted.first + usize::from(sender);
             return match mark {
-                Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_) => {
-                    self.watermarks.advance(source, mark)
+                Mark::Watermark(_) | Mark::Idle(_) | Mark::Paused { .. } | Mark::Floor(_) | Mark::Rewind(_) => {
+                    self.watermarks.advance(source, mark, now_ns)
                 }
                 Mark::Barrier(number) => self.barriers.arrive(source, number).then_some(mark),
                 Mark::Ended(_) | Mark::Left(_) => None,
@@ -166,7 +168,7 @@ impl Marks {
                     }
                     sources.push(source);
                 }
-                (Treatment::Waits, Mark::Watermark(_) | Mark::Idle(_)) => {
+                (Treatment::Waits, _) if mark.is_event_time() => {
                     let reported = counted.remote_tasks[at].next.get_or_insert_default();
                     reported.0 = Some(mark.after(reported.0));
                 }
@@ -182,8 +184,8 @@ impl Marks {
             }
         }
         match mark {
-            Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_) => {
-                self.watermarks.advance_all(sources, mark)
+            Mark::Watermark(_) | Mark::Idle(_) | Mark::Paused { .. } | Mark::Floor(_) | Mark::Rewind(_) => {
+                self.watermarks.advance_all(sources, mark, now_ns)
             }
             Mark::Barrier(number) => {
                 let passes =
@@ -221,28 +223,28 @@ mod tests {
     #[test]
     fn remote_tasks_hold_the_watermark_until_each_has_sent_one() {
         let mut marks = marks();
-        assert_eq!(marks.advance(0, 0, &[task(9)], watermark(1)), None);
-        assert_eq!(marks.advance(1, 0, &[task(2)], watermark(10)), None);
-        assert_eq!(marks.advance(1, 1, &[task(3)], watermark(20)), None);
-        assert_eq!(marks.advance(1, 2, &[task(4)], watermark(5)), Some(watermark(5)));
-        assert_eq!(marks.advance(1, 2, &[task(4)], watermark(30)), Some(watermark(10)));
+        assert_eq!(marks.advance(0, 0, &[task(9)], watermark(1), 0), None);
+        assert_eq!(marks.advance(1, 0, &[task(2)], watermark(10), 0), None);
+        assert_eq!(marks.advance(1, 1, &[task(3)], watermark(20), 0), None);
+        assert_eq!(marks.advance(1, 2, &[task(4)], watermark(5), 0), Some(watermark(5)));
+        assert_eq!(marks.advance(1, 2, &[task(4)], watermark(30), 0), Some(watermark(10)));
     }
 
     #[test]
     fn a_restarted_task_holds_the_watermark_from_its_first_mark() {
         let mut marks = marks();
-        marks.advance(1, 0, &[task(2)], watermark(100));
-        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(20)), Some(watermark(20)));
-        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(2)), None);
-        assert_eq!(marks.advance(1, 1, &[task(4)], watermark(50)), None);
-        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(40)), Some(watermark(40)));
+        marks.advance(1, 0, &[task(2)], watermark(100), 0);
+        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(20), 0), Some(watermark(20)));
+        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(2), 0), None);
+        assert_eq!(marks.advance(1, 1, &[task(4)], watermark(50), 0), None);
+        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(40), 0), Some(watermark(40)));
     }
 
     #[test]
     fn a_barrier_is_passed_on_once_lanes_and_tasks_have_all_sent_it() {
         let (mut marks, barrier) = (marks(), Mark::Barrier(1));
-        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], barrier), None);
-        assert_eq!(marks.advance(1, 0, &[task(2)], barrier), Some(barrier));
+        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], barrier, 0), None);
+        assert_eq!(marks.advance(1, 0, &[task(2)], barrier, 0), Some(barrier));
     }
 
     fn moving(change: u64, tasks: &[u16]) -> Moving {
@@ -252,27 +254,31 @@ mod tests {
     #[test]
     fn marks_from_a_new_location_wait_until_the_old_one_has_finished() {
         let mut marks = marks();
-        marks.advance(1, 0, &[task(2)], watermark(100));
-        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(10)), Some(watermark(10)));
+        marks.advance(1, 0, &[task(2)], watermark(100), 0);
+        assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(10), 0), Some(watermark(10)));
         marks.moves(&moving(7, &[3]));
-        assert_eq!(marks.advance(1, 2, &[task(4)], watermark(60)), None, "the old lane, in the name of what it keeps");
-        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(50)), None);
-        assert_eq!(marks.left(task(4)), None, "it doesn't move");
-        assert_eq!(marks.left(task(3)), Some(watermark(50)));
+        assert_eq!(
+            marks.advance(1, 2, &[task(4)], watermark(60), 0),
+            None,
+            "the old lane, in the name of what it keeps"
+        );
+        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(50), 0), None);
+        assert_eq!(marks.left(task(4), 0), None, "it doesn't move");
+        assert_eq!(marks.left(task(3), 0), Some(watermark(50)));
         marks.moves(&moving(7, &[3]));
-        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(70)), Some(watermark(60)), "once a change");
+        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(70), 0), Some(watermark(60)), "once a change");
     }
 
     #[test]
     fn senders_that_appear_out_of_order_do_not_stall_the_watermark() {
         let mut marks = marks();
-        marks.advance(1, 0, &[task(2)], watermark(100));
-        marks.advance(1, 1, &[task(4)], watermark(90));
+        marks.advance(1, 0, &[task(2)], watermark(100), 0);
+        marks.advance(1, 1, &[task(4)], watermark(90), 0);
         marks.moves(&moving(7, &[3]));
-        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(50)), None, "the new place is met first");
-        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(5)), None, "the old one's word was on its way");
-        assert_eq!(marks.left(task(3)), Some(watermark(50)));
-        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(80)), Some(watermark(80)));
+        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(50), 0), None, "the new place is met first");
+        assert_eq!(marks.advance(1, 3, &[task(3)], watermark(5), 0), None, "the old one's word was on its way");
+        assert_eq!(marks.left(task(3), 0), Some(watermark(50)));
+        assert_eq!(marks.advance(1, 2, &[task(3)], watermark(80), 0), Some(watermark(80)));
     }
 
     /// A model of a receiver of tasks 3 and 4, which share a lane until 3 moves to another. No mark may overtake a row.
@@ -334,7 +340,7 @@ mod tests {
                     prop_assert!(at >= self.watermark, "a row of {} comes behind {}", at, self.watermark);
                     None
                 }
-                Message::Left => marks.left(task(3)),
+                Message::Left => marks.left(task(3), 0),
                 Message::Mark(name, at) => {
                     let known = self.numbers.iter().position(|it| *it == name).unwrap_or(self.numbers.len());
                     self.numbers.extend((known == self.numbers.len()).then_some(name));
@@ -344,7 +350,7 @@ mod tests {
                         _ => &[3],
                     };
                     let tasks: Vec<_> = tasks.iter().copied().map(task).collect();
-                    marks.advance(0, u16::try_from(known).unwrap(), &tasks, watermark(at))
+                    marks.advance(0, u16::try_from(known).unwrap(), &tasks, watermark(at), 0)
                 }
             };
             if let Some(Mark::Watermark(to)) = rises {

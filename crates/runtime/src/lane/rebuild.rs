@@ -42,17 +42,13 @@ impl Ceiling {
     pub fn lower(&mut self, mark: Mark) -> Mark {
         self.received = match mark {
             Mark::Watermark(Timestamp::MAX) => None,
-            Mark::Watermark(_) | Mark::Idle(_) => Some(mark),
+            _ if mark.is_event_time() => Some(mark),
             Mark::Rewind(to) => self.received.map(|received| received.rewound(to)),
             _ => self.received,
         };
 
-        match mark {
-            // Only constant rows end during a rebuild.
-            Mark::Watermark(at) if at < Timestamp::MAX => Mark::Watermark(at.min(self.watermark)),
-            Mark::Idle(at) => Mark::Idle(at.map(|at| at.min(self.watermark))),
-            other => other,
-        }
+        // Only constant rows end during a rebuild.
+        mark.map_watermark(|at| if at == Timestamp::MAX { at } else { at.min(self.watermark) })
     }
 }
 

@@ -370,7 +370,7 @@ impl Lane<SpoutHead> {
 
     async fn advance_watermark(&mut self, index: usize, mark: Mark) {
         self.chain.nodes[0].metrics.event_times().advance(index, mark, self.chain.now_ns());
-        if let Some(mark) = self.head.watermarks.advance(index, mark) {
+        if let Some(mark) = self.head.watermarks.advance(index, mark, self.chain.run.clock.now_ns()) {
             self.pass_mark(mark).await;
         }
     }

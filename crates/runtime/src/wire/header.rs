@@ -28,7 +28,7 @@ pub enum Kind {
     State = 8,
     /// A batch of rows, after which its sender is idle.
     Idle = 9,
-    /// A batch that has rows behind their watermark, or whose mark is a floor or a rewind.
+    /// A batch that has rows behind their watermark, or whose mark is a floor, a rewind or a pause.
     Timed = 10,
 }
 

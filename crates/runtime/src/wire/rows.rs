@@ -13,8 +13,9 @@
 //!
 //! A frame of kind 9 has the same layout, and marks its sender as idle after the rows and the optional watermark.
 //!
-//! A frame of kind 10 has more flags (16 idle, 32 floor, 64 rewind). It ends with a count u32 and, for each row that is
-//! behind its split's watermark: row u32, watermark i64, newest time i64, and 1 if most of the split's rows are behind.
+//! A frame of kind 10 has more flags (16 idle, 32 floor, 64 rewind, 128 paused). It continues with a count u32 and, for
+//! each row that is behind its split's watermark: row u32, watermark i64, newest time i64, and 1 if most of the split's
+//! rows are behind. The grace period of a pause follows, as a u32 of milliseconds.
 
 use std::ops::Range;
 
@@ -32,6 +33,7 @@ const BARRIER: u8 = 8;
 const IDLE: u8 = 16;
 const FLOOR: u8 = 32;
 const REWIND: u8 = 64;
+const PAUSED: u8 = 128;
 
 const HEADER: usize = 32;
 const ANCHOR: usize = 16;
@@ -157,8 +159,11 @@ impl<'a> Rows<'a> {
         let [first, end] =
             [rows.start, rows.end].map(|at| batch.behind.partition_point(|(row, _)| (*row as usize) < at));
         let is_idle = matches!(mark, Some(Mark::Idle(_)));
-        let kind = if first < end || matches!(mark, Some(Mark::Floor(_) | Mark::Rewind(_))) {
+        let kind = if first < end || matches!(mark, Some(Mark::Floor(_) | Mark::Rewind(_) | Mark::Paused { .. })) {
             put_behind(out, &batch.behind[first..end], rows.start as u32);
+            if let Some(Mark::Paused { grace_ms, .. }) = mark {
+                out.put_u32_le(grace_ms);
+            }
             Kind::Timed
         } else if is_idle {
             Kind::Idle
@@ -169,6 +174,7 @@ impl<'a> Rows<'a> {
             // `Ended` and `Left` stay within a slot.
             None | Some(Mark::Idle(None) | Mark::Ended(_) | Mark::Left(_)) => (0, 0),
             Some(Mark::Watermark(until) | Mark::Idle(Some(until))) => (WATERMARK, until.micros() as u64),
+            Some(Mark::Paused { at, .. }) => (PAUSED, at.micros() as u64),
             Some(Mark::Floor(to)) => (FLOOR, to.micros() as u64),
             Some(Mark::Rewind(to)) => (REWIND, to.micros() as u64),
             Some(Mark::Barrier(number)) => (BARRIER, number),
@@ -232,14 +238,17 @@ fn read_into(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     header::expect(&mut reader, if matches!(kind, Kind::Idle | Kind::Timed) { kind } else { Kind::Rows })?;
     let [flags, reserved] = reader.array()?;
     let idle = kind == Kind::Idle || flags & IDLE != 0;
-    let known = ANCHORS | ROUTES | WATERMARK | BARRIER | if kind == Kind::Timed { IDLE | FLOOR | REWIND } else { 0 };
+    let known =
+        ANCHORS | ROUTES | WATERMARK | BARRIER | if kind == Kind::Timed { IDLE | FLOOR | REWIND | PAUSED } else { 0 };
     [batch.input, batch.sender, batch.width] = [reader.u16()?, reader.u16()?, reader.u16()?];
     if flags & !known != 0 || reserved != 0 || reader.u16()? != 0 {
         return Err(FrameError::Header);
     }
     let [rows, more, bytes] = [reader.u32()?, reader.u32()?, reader.u32()?].map(|count| count as usize);
     batch.mark = match mark(flags, reader.u64()?)? {
-        Some(Mark::Barrier(_) | Mark::Floor(_) | Mark::Rewind(_)) if idle => return Err(FrameError::Header),
+        Some(Mark::Barrier(_) | Mark::Floor(_) | Mark::Rewind(_) | Mark::Paused { .. }) if idle => {
+            return Err(FrameError::Header);
+        }
         mark if idle => Some(Mark::Idle(mark.and_then(Mark::watermark))),
         mark => mark,
     };
@@ -264,6 +273,9 @@ fn read_into(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     if kind == Kind::Timed {
         read_behind(&mut reader, rows, &mut batch.behind)?;
     }
+    if let Some(Mark::Paused { grace_ms, .. }) = &mut batch.mark {
+        *grace_ms = reader.u32()?;
+    }
     batch.rows = rows as u32;
     reader.end()
 }
@@ -284,9 +296,10 @@ fn read_behind(reader: &mut Reader<'_>, rows: usize, to: &mut Vec<(u32, Behind)>
 
 fn mark(flags: u8, number: u64) -> Result<Option<Mark>, FrameError> {
     let time = Timestamp::from_micros(number as i64);
-    match (flags & (WATERMARK | BARRIER | FLOOR | REWIND), number) {
+    match (flags & (WATERMARK | BARRIER | FLOOR | REWIND | PAUSED), number) {
         (0, 0) => Ok(None),
         (WATERMARK, _) => Ok(Some(Mark::Watermark(time))),
+        (PAUSED, _) => Ok(Some(Mark::Paused { at: time, grace_ms: 0 })),
         (FLOOR, _) => Ok(Some(Mark::Floor(time))),
         (REWIND, _) => Ok(Some(Mark::Rewind(time))),
         (BARRIER, number) => Ok(Some(Mark::Barrier(number))),

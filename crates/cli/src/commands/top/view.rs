@@ -170,7 +170,7 @@ fn state(components: &[Component]) -> String {
 }
 
 fn is_idle(component: &Component) -> bool {
-    matches!(component.mark(), Some(Mark::Idle(_)))
+    component.mark().is_some_and(Mark::is_idle)
 }
 
 fn edges(edges: &[Edge]) -> Table {

@@ -87,7 +87,7 @@ impl<S: Spout> Keeper<S> {
             return Some(mark);
         }
 
-        let may_repeat = !has_more || matches!(self.mark, Some(Mark::Idle(_)));
+        let may_repeat = !has_more || self.mark.is_some_and(Mark::is_idle);
         if may_repeat && std::mem::take(&mut self.owes_mark) { self.mark } else { None }
     }
 }

@@ -239,8 +239,12 @@ impl RowsIn {
             && (routed && plain)
             && anchored
             && batch.more_anchors.iter().all(|(row, _)| (*row as usize) < rows)
-            && !matches!(batch.mark, Some(Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_)) if input.feedback)
+            && !(input.feedback && batch.mark.is_some_and(is_about_time))
     }
+}
+
+fn is_about_time(mark: Mark) -> bool {
+    mark.is_event_time() || matches!(mark, Mark::Floor(_) | Mark::Rewind(_))
 }
 
 impl Drop for RowsIn {

@@ -45,6 +45,7 @@ fn mark() -> impl Strategy<Value = Option<Mark>> {
         Just(None),
         any::<i64>().prop_map(|micros| Some(Mark::Watermark(Timestamp::from_micros(micros)))),
         any::<Option<i64>>().prop_map(|micros| Some(Mark::Idle(micros.map(Timestamp::from_micros)))),
+        any::<(i64, u32)>().prop_map(|(at, grace_ms)| Some(Mark::Paused { at: Timestamp::from_micros(at), grace_ms })),
         any::<i64>().prop_map(|micros| Some(Mark::Floor(Timestamp::from_micros(micros)))),
         any::<i64>().prop_map(|micros| Some(Mark::Rewind(Timestamp::from_micros(micros)))),
         any::<u64>().prop_map(|number| Some(Mark::Barrier(number))),

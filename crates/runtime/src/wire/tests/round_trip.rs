@@ -23,6 +23,7 @@ proptest! {
         let expected = match batch.mark {
             _ if !batch.behind.is_empty() => Kind::Timed,
             Some(squall_types::Mark::Floor(_) | squall_types::Mark::Rewind(_)) => Kind::Timed,
+            Some(squall_types::Mark::Paused { .. }) => Kind::Timed,
             Some(squall_types::Mark::Idle(_)) => Kind::Idle,
             _ => Kind::Rows,
         };

@@ -168,7 +168,7 @@ async fn following_the_clock_can_be_turned_off() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_source_passes_a_paused_split_only_while_others_continue() {
-    for (on_late, tasks) in [(OnLate::Divert, 1), (OnLate::Forward, 1), (OnLate::Forward, 2), (OnLate::Forward, 3)] {
+    for (on_late, tasks) in [OnLate::Divert, OnLate::Forward].into_iter().flat_map(|it| [(it, 1), (it, 2), (it, 3)]) {
         let topic = Topic::live([100..101, 200..201]);
         let (topology, marks) = watching(&topic, event_time().on_late(on_late).advance_when_idle(false), tasks);
         let slot = start(topology, &simulated()).await;
@@ -190,6 +190,25 @@ async fn a_waiting_source_passes_a_paused_split_only_while_others_continue() {
             pass_seconds(60).await;
         }
         assert_eq!(last(&marks), at(208), "{tasks}");
+        drain(slot).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_source_gives_empty_splits_time_after_its_first_row() {
+    for tasks in [1, 3] {
+        let topic = Topic::live([0..0, 0..0, 0..0]);
+        let time = event_time().on_late(OnLate::Forward).advance_when_idle(false);
+        let (topology, marks) = watching(&topic, time, tasks);
+        let slot = start(topology, &simulated()).await;
+        pass_seconds(300).await;
+
+        topic.append(0, [row(200)]);
+        pass_seconds(5).await;
+        topic.append(1, [row(100)]);
+        pass_seconds(300).await;
+
+        assert_eq!(marks.all().into_iter().max(), Some(at(95)), "{tasks}");
         drain(slot).await;
     }
 }

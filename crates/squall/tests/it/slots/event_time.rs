@@ -252,3 +252,47 @@ async fn a_task_that_moves_while_a_split_is_idle_keeps_its_floor_and_peak() {
         "{floor:?} {peak:?} {after:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn sources_in_different_slots_that_pause_together_wait_for_the_oldest() {
+    use squall::{EventTime, OnLate, SourceSettings};
+
+    use crate::connectors::memory::{Topic, at, row};
+
+    let mut topology = TopologyBuilder::new("t");
+    let time = EventTime::new("at", Duration::ZERO).on_late(OnLate::Forward).advance_when_idle(false);
+    let topics = [Topic::live([]), Topic::live([])];
+    topics[0].append(0, [row(100)]);
+    topics[1].append(0, [row(200)]);
+    for (name, topic) in ["old", "new"].into_iter().zip(&topics) {
+        topology.source(name, SourceSettings::default().event_time(time.clone()), topic.source());
+    }
+
+    let relay = each(&Arc::new(()), ONE, |_, event, out| {
+        out.emit((event.n(),));
+        Ok(())
+    });
+    topology.bolt("relay", relay).fields("old", ["n"]);
+    let seen = Log::new();
+    let log = seen.clone();
+    topology.bolt("bounds", move || Bounds(log.clone())).fields("relay", ["n"]).fields("new", ["n"]);
+    let peak = || seen.all().last().and_then(|[_, peak]| *peak);
+
+    let place = by_component(&[("old", 0), ("new", 1), ("relay", 1), ("bounds", 2)]);
+    let _cluster = Cluster::start(topology, &simulated(), 3, &place).await;
+    pass_seconds(120).await;
+    assert_eq!(peak(), Some(at(100)));
+
+    // The newer source resumes first.
+    for n in 201..=210 {
+        topics[1].append(0, [row(n)]);
+        pass_seconds(1).await;
+    }
+    topics[0].append(0, [row(101)]);
+    pass_seconds(120).await;
+    assert_eq!(peak(), Some(at(101)));
+
+    topics[1].append(0, [row(211)]);
+    pass_seconds(40).await;
+    assert_eq!(peak(), Some(at(211)));
+}
