@@ -64,7 +64,7 @@ fn a_late_row_of_over_has_the_names_of_its_input() {
     let file = counting("10s", "", &sink("q.late"));
     let windows = "window_start, count(*) AS n FROM TUMBLE(s, at, '10s') GROUP BY window_start";
     let file = file.replace(windows, "sum(n) OVER (ORDER BY at ROWS 2 PRECEDING) AS n FROM s");
-    let folder = Folder::with(&[("t.toml", &file), ("in.jsonl", &lines([100, 101, 70]))]);
+    let folder = Folder::with(&[("t.toml", &file), ("in.jsonl", &lines([100, 101, 102, 70]))]);
     folder.run("run t.toml", 0);
 
     let late: serde_json::Value = serde_json::from_str(&folder.read("other.jsonl")).unwrap();

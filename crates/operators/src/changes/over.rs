@@ -344,7 +344,7 @@ impl OverBolt {
 
 /// Returns the names and values of a row's columns as the query has read them.
 fn as_read(over: &OverWindow, input: &[Value]) -> (Vec<String>, Vec<Value>) {
-    over.input_columns.iter().map(|(name, position)| (name.clone(), input[*position].clone())).unzip()
+    over.shown_columns.iter().map(|(name, position)| (name.clone(), input[*position].clone())).unzip()
 }
 
 impl Builtin for OverBolt {

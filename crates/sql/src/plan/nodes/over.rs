@@ -69,8 +69,8 @@ pub struct OverWindow {
     pub mode: OverMode,
     /// Whether the first sort key is a time of arrival, so that rows with equal times are in the order of arrival.
     pub by_arrival: bool,
-    /// The name and position of each of the query's input columns that a row still has. A late row is shown with these.
-    pub input_columns: Vec<(String, usize)>,
+    /// The name and position of each value with which a late or rejected row is shown.
+    pub shown_columns: Vec<(String, usize)>,
 }
 
 impl OverWindow {
@@ -275,15 +275,21 @@ impl OverNode<'_> {
         (items, names)
     }
 
-    /// Returns the name and position of each input column among `items`, in the order of the input.
-    fn input_columns(&self, items: &[Item]) -> Vec<(String, usize)> {
-        let mut found = Vec::new();
+    /// Returns the name and position of each input column among `items`, and then those of the computed arguments.
+    fn shown_columns(&self, items: &[Item], first_argument: usize) -> Vec<(String, usize)> {
+        let mut shown = Vec::new();
         for (index, column) in self.input.columns.iter().enumerate() {
-            if let Some(position) = items.iter().position(|item| matches!(item, Item::Column(it) if *it == index)) {
-                found.push((column.name.clone(), position));
+            if let Some(position) = items.iter().position(|item| column_of(item) == Some(index)) {
+                shown.push((column.name.clone(), position));
             }
         }
-        found
+
+        for (position, item) in items.iter().enumerate().skip(first_argument) {
+            if column_of(item).is_none() {
+                shown.push((format!("argument{}", position - first_argument + 1), position));
+            }
+        }
+        shown
     }
 
     fn feed(&self, lowering: &mut Lowering<'_>, items: &[Item]) -> usize {
@@ -338,6 +344,7 @@ impl OverNode<'_> {
         let Self { input, over } = *self;
         let keys = self.key_width();
         let (mut items, mut names) = self.input_row(&stored, tie_breaker.as_ref());
+        let first_argument = items.len();
 
         let results: Vec<_> = needed.range(input.width()..).copied().collect();
         let mut argument = |item: &Item| {
@@ -385,7 +392,7 @@ impl OverNode<'_> {
             limit,
             mode,
             by_arrival,
-            input_columns: self.input_columns(&items),
+            shown_columns: self.shown_columns(&items, first_argument),
         });
         flow.keyed(keys, operator, layout).updating(input.updates, plan.updates)
     }
@@ -419,4 +426,13 @@ fn partition_keys(input: &Node, over: &Over) -> Vec<Vec<usize>> {
         partition.iter().map(replace).collect::<Vec<_>>()
     };
     (0..input.width()).filter(is_window).map(with_window).chain([partition.clone()]).collect()
+}
+
+/// Returns the input column whose value an item has.
+fn column_of(item: &Item) -> Option<usize> {
+    match item {
+        Item::Column(column) => Some(*column),
+        Item::Float(inner) | Item::Number(_, inner) => column_of(inner),
+        _ => None,
+    }
 }
