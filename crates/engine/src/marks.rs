@@ -122,7 +122,9 @@ impl Watermarks {
         if has_continued {
             self.begin_grace(now_ns);
         }
-        may_change |= self.pass_paused(now_ns);
+        // If a paused sender holds the watermark, any other can be the last to go idle.
+        may_change |= !self.paused.is_empty();
+        self.pass_paused(now_ns);
 
         let mark = may_change.then(|| self.combined()).flatten()?.after(self.forwarded);
         (self.forwarded.replace(mark) != Some(mark)).then_some(mark)
@@ -134,12 +136,10 @@ impl Watermarks {
         }
     }
 
-    /// Turns the paused senders whose grace period is over into idle ones. Returns `true` if there was one.
+    /// Turns the paused senders whose grace period is over into idle ones.
     ///
     /// This needs no timer. The sender that has continued either goes on, or reports its own pause two grace periods later.
-    fn pass_paused(&mut self, now_ns: u64) -> bool {
-        let before = self.paused.len();
-
+    fn pass_paused(&mut self, now_ns: u64) {
         self.paused.retain(|sender, grace| {
             let Some(mark @ Mark::Paused { at, grace_ms }) = self.senders[*sender] else { return false };
             let grace = if at == Timestamp::MIN { self.first_rows } else { *grace };
@@ -150,8 +150,6 @@ impl Watermarks {
             }
             !is_over
         });
-
-        self.paused.len() < before
     }
 
     /// Forgets the marks of a sender that has restarted elsewhere. It holds the watermark until it sends another.

@@ -273,12 +273,17 @@ async fn sources_in_different_slots_that_pause_together_wait_for_the_oldest() {
         Ok(())
     });
     topology.bolt("relay", relay).fields("old", ["n"]);
-    let seen = Log::new();
-    let log = seen.clone();
-    topology.bolt("bounds", move || Bounds(log.clone())).fields("relay", ["n"]).fields("new", ["n"]);
-    let peak = || seen.all().last().and_then(|[_, peak]| *peak);
+    let seen = Log::<Timestamp>::new();
+    let watch = each_event(&seen, NONE, |here, event, _| {
+        if let Event::Watermark(to) = event {
+            here.log.push(to);
+        }
+        Ok(())
+    });
+    topology.bolt("watch", watch).global("relay").global("new");
+    let peak = || seen.all().into_iter().max();
 
-    let place = by_component(&[("old", 0), ("new", 1), ("relay", 1), ("bounds", 2)]);
+    let place = by_component(&[("old", 0), ("new", 1), ("relay", 1), ("watch", 2)]);
     let _cluster = Cluster::start(topology, &simulated(), 3, &place).await;
     pass_seconds(120).await;
     assert_eq!(peak(), Some(at(100)));
