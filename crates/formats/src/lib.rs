@@ -30,7 +30,7 @@ pub use decode::{BatchBuilder, Decoder, Filter, Output, Pushdown, RangeFilter, t
 pub use encode::{Encoder, write_json, write_text, write_typed_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
-pub use infer::{Audit, Disorder, Hints, Sample, Survey, TextOrder, infer, infer_messages, infer_stream};
+pub use infer::{Audit, Disorder, Hints, Messages, Sample, Survey, TextOrder, infer, infer_messages, infer_stream};
 pub use options::{DecimalEncoding, DecodeOptions, EncodeOptions, Format, SourceOptions};
 pub use read::input::{decompress, is_compressed};
 pub use read::{Chunk, Cursor, Reader, Step};

@@ -39,6 +39,10 @@ fn a_kafka_url_is_sampled_and_read() {
     let avro = url(&format!("avro?bounded&schema_registry.url={}", registry.url()));
     assert_eq!(query(format!("SELECT * FROM '{avro}'"), 0).0, "id\n7\n");
 
+    // A message without a schema, after more than the sample's head, makes inference read the topic again.
+    kafka.kcat(&["-P", "-t", "avro", "-p", "0"], "\0\0\0\0\x01\x02\n".repeat(130_000) + "{\"id\":2,\"new\":5}\n");
+    assert_eq!(query(format!("SELECT sum(id) AS id, max(new) AS new FROM '{avro}'"), 0).0, "id,new\n130009,5\n");
+
     let declared = format!("SELECT count(n) FROM read_json('{}', types => {{'n': 'int'}})", url("empty?bounded"));
     assert_eq!(query(declared, 0).0, "count\n0\n");
     for (rest, cause) in [

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
-use squall_formats::{Hints, Sample, infer_messages};
+use squall_formats::{Hints, Messages, Sample, infer_messages};
 
 use super::client::Detached;
 use super::link::Link;
@@ -28,9 +28,10 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
 /// The values of a topic's messages, up to its end.
-struct Messages<'a> {
+struct Values<'a> {
     consumer: Detached<BaseConsumer<Link>>,
     topic: &'a str,
+    start: Offset,
     /// The partitions whose end has not been reached.
     open: BTreeSet<i32>,
     proceed: &'a dyn Fn(u64) -> bool,
@@ -39,13 +40,20 @@ struct Messages<'a> {
     failure: Option<String>,
 }
 
-impl Iterator for Messages<'_> {
-    type Item = Vec<u8>;
+impl Messages for Values<'_> {
+    fn rewind(&mut self) {
+        self.count = 0;
+        self.bytes = 0;
+        match assign(&self.consumer, self.topic, self.start) {
+            Ok(partitions) => self.open = partitions,
+            Err(failure) => self.failure = Some(failure),
+        }
+    }
 
-    fn next(&mut self) -> Option<Vec<u8>> {
+    fn next_value(&mut self) -> Option<Vec<u8>> {
         let mut deadline = Instant::now() + PATIENCE;
         let mut code = None;
-        while !self.open.is_empty() && (self.proceed)(self.bytes) {
+        while self.failure.is_none() && !self.open.is_empty() && (self.proceed)(self.bytes) {
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => {
                     if let Some(value) = message.payload().filter(|value| !value.is_empty()) {
@@ -61,7 +69,6 @@ impl Iterator for Messages<'_> {
             }
             if Instant::now() > deadline {
                 self.failure = Some(self.consumer.context().fault(self.topic, code).message);
-                break;
             }
         }
         None
@@ -80,9 +87,10 @@ pub(crate) fn sample(
 
     let consumer = Detached::new(options.client.create_auxiliary(SETTINGS).map_err(|fault| fault.message)?);
     let is_tail = options.start == Start::Latest || options.start_at.is_some();
-    let open = assign(&consumer, topic, if is_tail { Offset::OffsetTail(TAIL) } else { Offset::Beginning })?;
+    let start = if is_tail { Offset::OffsetTail(TAIL) } else { Offset::Beginning };
+    let open = assign(&consumer, topic, start)?;
     let partitions = open.len();
-    let mut messages = Messages { consumer, topic, open, proceed, count: 0, bytes: 0, failure: None };
+    let mut messages = Values { consumer, topic, start, open, proceed, count: 0, bytes: 0, failure: None };
 
     let mut registry = options.schema_registry.clone();
     if let Some(registry) = &mut registry {

@@ -19,7 +19,9 @@ pub(crate) mod plan;
 
 mod prepare;
 mod presence;
+mod projection;
 pub(crate) mod shape;
+mod trees;
 mod typed;
 mod typed_block;
 
@@ -40,13 +42,14 @@ use self::direct::Direct;
 use self::inspect::Unusual;
 use self::local_time::{Order, Recent, TAIL};
 use self::plan::Plan;
+use self::projection::Projections;
 pub use self::typed_block::typed_value;
 
 use self::shape::Shape;
 use crate::convert::Converter;
 use crate::dialect::{Dialect, Splitter};
 use crate::pattern::Captures;
-use crate::schema::{Payload, json_of};
+use crate::schema::json_of;
 use crate::{Chunk, DecodeOptions, Format, FormatError, SchemaRegistryOptions, SourceOptions};
 
 /// The number of bytes kept of a record that is rejected for its size.
@@ -173,6 +176,7 @@ pub struct Decoder {
     captures: Captures,
     /// The columns of the last change event.
     columns: debezium::Columns,
+    projections: Projections,
     all_fields_seen: bool,
     /// The fields of the current chunk, or of the messages that this clone has decoded.
     tally: Tally,
@@ -251,6 +255,7 @@ impl Decoder {
             splitter: Splitter::default(),
             captures: Captures::default(),
             columns: debezium::Columns::default(),
+            projections: Projections::default(),
             direct: plan.converters.iter().zip(&plan.slots).map(|(it, slots)| Direct::new(it, slots)).collect(),
             plan,
             row,
@@ -347,15 +352,7 @@ impl Decoder {
                 emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
             }
             // An empty change event is a tombstone, and has no schema.
-            Some(schemas) if !(bytes.is_empty() && format.is_debezium()) => {
-                schemas.read(bytes, &self.plan.selection).map_err(Message::from).and_then(|payload| match payload {
-                    Payload::Text(text) => self.text_message(key, text, out),
-                    Payload::Tree(event, schema) if format.is_debezium() => {
-                        self.debezium(&event.to_json(), schema.as_deref(), key, out)
-                    }
-                    Payload::Tree(record, _) => self.tree_row(&record, bytes, out),
-                })
-            }
+            Some(_) if !(bytes.is_empty() && format.is_debezium()) => self.schema_message(key, bytes, out),
             _ if format.is_json() && self.plan.encoding.is_none() => self.text_message(key, json_of(bytes), out),
             _ => self.text_message(key, bytes, out),
         };

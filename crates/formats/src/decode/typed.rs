@@ -1,15 +1,12 @@
-//! Converts rows whose values already have types, as in Parquet, Avro and Protobuf, to the declared fields.
+//! Converts rows whose values already have types, as in Parquet, to the declared fields.
 
 use squall::{DataType, Timestamp, Value};
 use squall_types::Message;
 
 use super::csv::Header;
 use super::direct::set;
-use super::{
-    Converted, Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, RangeFilter, emit, emit_in_place, field_error, names_in,
-};
+use super::{Converted, Decoder, KEPT_PREFIX, Output, Pushdown, RangeFilter, emit_in_place};
 use crate::convert::{Converter, time};
-use crate::schema::{Payload, Selection, Tree};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
 
 impl Decoder {
@@ -121,41 +118,6 @@ impl Decoder {
             }
         }
     }
-
-    /// Decodes the row of an Avro or Protobuf `message`, whose selected parts are in `record`.
-    pub(super) fn tree_row(&mut self, record: &Tree, message: &[u8], out: &mut impl Output) -> Decoded {
-        let plan = &*self.plan;
-        if !matches!(record, Tree::Record(_)) && plan.selection.needs_record() {
-            return Err("the message is not a record; to read it as one value, set the field's `path` to \"$\"".into());
-        }
-
-        let values = |field: usize| plan.split_paths[field].iter().filter_map(|path| record.get(path));
-        let has = |field: usize| values(field).next().is_some();
-        if plan.presence.watched().all(has) {
-            self.tally.add_complete();
-        } else {
-            self.tally.add_partial(plan.names.len(), has);
-        }
-        if !self.all_fields_seen {
-            // Suggestions come from the fields that were not selected.
-            let names = || match plan.schemas.as_ref().map(|schemas| schemas.read(message, &Selection::ALL)) {
-                Some(Ok(Payload::Tree(whole, _))) => names_in(&whole.to_json()),
-                _ => Vec::new(),
-            };
-            self.all_fields_seen = plan.presence.observe(has, names);
-        }
-
-        let find = |field: usize| values(field).find(|value| !value.is_null());
-        for &field in &plan.skipped_text {
-            if let Some(nested) = find(field).filter(|value| value.is_nested()) {
-                convert_tree(nested, &plan.converters[field]).map_err(|reason| field_error(plan, field, &reason))?;
-            }
-        }
-
-        emit(plan, &mut self.row, &mut self.order, out, |field, converter| {
-            find(field).map_or(Ok(Value::Null), |value| convert_tree(value, converter))
-        })
-    }
 }
 
 /// Like [`convert`], but writes a number, a time or a text of the field's type straight into `slot`.
@@ -210,33 +172,5 @@ pub(super) fn convert(value: &Value, converter: &Converter) -> Result<Value, Str
             write_json(value, &mut json);
             converter.json(&String::from_utf8_lossy(&json), true)
         }
-    }
-}
-
-/// Keeps a value that has the field's type, and converts any other as if it had been read from JSON.
-///
-/// This differs from [`convert`] in that bytes and text convert to each other as base64, a `json` field does not parse
-/// text, and `null_values` and `format` apply to every type.
-fn convert_tree(tree: &Tree, converter: &Converter) -> Result<Value, String> {
-    let is_plain = converter.null_values.is_empty() && converter.format.is_none();
-
-    match (tree, converter.data_type) {
-        (Tree::Scalar(Value::Str(text)), DataType::Json) => Ok(Value::Str(text.clone())),
-        (Tree::Scalar(Value::Str(text)), _) => converter.text(text),
-        (Tree::Scalar(value), _) if is_plain && has_type(value, converter) => Ok(value.clone()),
-        (Tree::Instant(instant), DataType::Timestamp) if is_plain => {
-            let micros = instant.duration_since(time::EPOCH).as_micros();
-            Ok(Value::Timestamp(Timestamp::from_micros(micros as i64)))
-        }
-        (Tree::Number(digits), _) => converter.json(digits, false),
-        // A list of `json` values is converted as a whole, so that its memory is limited.
-        (Tree::List(items), list) if list.item().is_some_and(|item| item != DataType::Json) => {
-            let converter = Converter { data_type: list.item().unwrap_or(list), ..converter.clone() };
-            let items = items.iter().enumerate().map(|(index, item)| {
-                convert_tree(item, &converter).map_err(|reason| format!("item {}: {reason}", index + 1))
-            });
-            items.collect::<Result<_, _>>().map(Value::List)
-        }
-        _ => converter.json(&tree.to_json(), true),
     }
 }

@@ -29,7 +29,7 @@ use std::path::Path;
 pub use self::audit::Audit;
 pub use self::disorder::Disorder;
 pub use self::hints::Hints;
-pub use self::messages::infer_messages;
+pub use self::messages::{Messages, infer_messages};
 pub use self::order::TextOrder;
 pub use self::sample::Sample;
 pub use self::survey::Survey;

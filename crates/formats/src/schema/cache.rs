@@ -1,6 +1,6 @@
 //! Finds the schema of each message of a source.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use squall::Column;
 
 use super::client::Registry;
 use super::codec::{Codec, Definition};
-use super::frame::{SchemaId, unframe};
+use super::frame::{MessageType, SchemaId, unframe};
 use super::options::{Location, NO_SCHEMA, RegistryError};
 use super::parse::{parse, read_file};
-use super::tree::{Payload, Selection};
+use super::tree::{Payload, RecordReader, Selection};
 use crate::{Format, FormatError};
 
 /// The limit on the text of all cached schemas. None is evicted, because a queued message may still need it.
@@ -77,11 +77,17 @@ impl Schemas {
 
         // A later message can settle an earlier one, so these are checked at the end.
         let mut ambiguous = Vec::new();
+        let mut last_id = None;
+        let mut schema = None;
         for (id, data) in messages.filter_map(unframe) {
-            match cache.load(id, holds)? {
-                Some(Schema::Binary(codec)) if codec.observe(data) => ambiguous.push((id, codec, data)),
+            if last_id.replace(id) != Some(id) {
+                schema = cache.load(id, holds)?;
+            }
+
+            match &schema {
+                Some(Schema::Binary(codec)) if codec.observe(data) => ambiguous.push((id, codec.clone(), data)),
                 Some(Schema::Unusable(cause)) if holds => {
-                    return Err(RegistryError::setup(format!("{}; {TO_REJECT}", unusable(id, &cause))));
+                    return Err(RegistryError::setup(format!("{}; {TO_REJECT}", unusable(id, cause))));
                 }
                 // A replica of the registry may lag, and a deleted schema can be imported again.
                 None if holds => {
@@ -98,14 +104,38 @@ impl Schemas {
         Ok(())
     }
 
-    /// Returns the fields of a message's type, and adds that type to `seen`. Returns `None` if it is there already, or is
-    /// not Avro or Protobuf.
-    pub fn new_columns(&self, message: &[u8], seen: &mut BTreeSet<String>) -> Option<Vec<Column>> {
+    /// Returns the codec of a registry's message, the id of that schema, and the data that follows the id.
+    fn registered<'a>(&self, message: &'a [u8]) -> Option<(Arc<dyn Codec>, SchemaId, &'a [u8])> {
         let Origin::Registry(cache) = &self.0 else { return None };
         let (id, data) = unframe(message)?;
         let Schema::Binary(codec) = cache.get(id)? else { return None };
+        Some((codec, id, data))
+    }
 
-        seen.insert(format!("{id} {}", codec.type_name(data))).then(|| codec.columns(data))
+    /// Returns the type of a registry's message, if that is Avro or Protobuf.
+    pub fn type_of(&self, message: &[u8]) -> Option<MessageType> {
+        self.registered(message).map(|(codec, id, data)| (id, codec.type_name(data)))
+    }
+
+    /// Returns the fields of that type.
+    pub fn columns(&self, message: &[u8]) -> Vec<Column> {
+        self.registered(message).map_or_default(|(codec, _, data)| codec.columns(data))
+    }
+
+    /// Returns the start of a message that selects its schema. It is empty if the schema is in a file.
+    pub fn prefix<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
+        match &self.0 {
+            Origin::File(_) => Some(&[]),
+            Origin::Registry(_) => unframe(message).map(|(_, data)| &message[..message.len() - data.len()]),
+        }
+    }
+
+    /// Returns a reader of the data after that prefix, if the schema is loaded and has one.
+    pub fn record_reader(&self, message: &[u8]) -> Option<Arc<dyn RecordReader>> {
+        match &self.0 {
+            Origin::File(codec) => codec.record_reader(),
+            Origin::Registry(_) => self.registered(message)?.0.record_reader(),
+        }
     }
 
     /// Decodes a message whose schema has been loaded. The error is the reason for rejecting it.

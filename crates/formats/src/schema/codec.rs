@@ -5,10 +5,10 @@ use std::sync::Arc;
 use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
 use squall_types::Shape;
 
-use super::tree::{Selection, Tree};
+use super::tree::{RecordReader, Selection, Tree};
 use crate::{parse_text, write_text};
 
-/// The limit on nesting. The libraries recurse with large frames, which must fit the stack of a decoding thread.
+/// The limit on nesting. Decoding recurses with large frames, which must fit the stack of a decoding thread.
 pub(super) const MAX_DEPTH: usize = 32;
 /// The memory that one decoded record may take.
 pub(super) const MAX_MEMORY: usize = 64 << 20;
@@ -37,6 +37,11 @@ pub(super) trait Codec: Send + Sync {
     fn name(&self) -> &'static str;
 
     fn read(&self, data: &[u8], is_framed: bool, selection: &Selection) -> Result<Tree, String>;
+
+    /// Returns a faster reader, if all records have the same members.
+    fn record_reader(&self) -> Option<Arc<dyn RecordReader>> {
+        None
+    }
 
     /// Learns the producer's conventions from framed data. Returns `true` if the meaning of this data depends on them.
     fn observe(&self, _data: &[u8]) -> bool {

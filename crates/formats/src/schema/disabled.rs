@@ -1,11 +1,12 @@
 //! The types of a build without Avro and Protobuf. They have no values.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use squall::{Column, Value};
 
+use super::frame::MessageType;
 use super::options::{Location, RegistryError};
-use super::tree::{Payload, Selection};
+use super::tree::{Payload, RecordReader, Selection};
 use crate::FormatError;
 
 pub(crate) enum Schemas {}
@@ -19,7 +20,19 @@ impl Schemas {
         match *self {}
     }
 
-    pub fn new_columns(&self, _: &[u8], _: &mut BTreeSet<String>) -> Option<Vec<Column>> {
+    pub fn type_of(&self, _: &[u8]) -> Option<MessageType> {
+        match *self {}
+    }
+
+    pub fn columns(&self, _: &[u8]) -> Vec<Column> {
+        match *self {}
+    }
+
+    pub fn prefix<'a>(&self, _: &'a [u8]) -> Option<&'a [u8]> {
+        match *self {}
+    }
+
+    pub fn record_reader(&self, _: &[u8]) -> Option<Arc<dyn RecordReader>> {
         match *self {}
     }
 

@@ -3,13 +3,16 @@
 use std::fmt;
 
 /// The identifier of a schema in a registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum SchemaId {
     /// Follows the byte 0. It is unique within a schema context.
     Number(u32),
     /// Follows the byte 1.
     Guid(u128),
 }
+
+/// The id of a message's schema, and the name of its type if that schema can have several.
+pub(crate) type MessageType = (SchemaId, String);
 
 impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

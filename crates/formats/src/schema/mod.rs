@@ -40,10 +40,10 @@ pub(crate) use self::cache::Schemas;
 pub(crate) use self::disabled::Schemas;
 #[cfg(not(feature = "schemas"))]
 use self::disabled::Writer;
-pub(crate) use self::frame::json_of;
+pub(crate) use self::frame::{MessageType, json_of};
 use self::options::Location;
 pub use self::options::{IMPORT_ROOT, IMPORTS_SUFFIX, RegistryError, SchemaRegistryOptions};
-pub(crate) use self::tree::{Payload, Selection, Tree};
+pub(crate) use self::tree::{Payload, RecordReader, Selection, Tree};
 #[cfg(feature = "schemas")]
 use self::writer::Writer;
 use crate::{DecodeOptions, EncodeError, Format, FormatError};

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use squall::{DataType, Str, Value};
+use squall::{DataType, Decimal, Str, Timestamp, Value};
 
+use crate::convert::time::EPOCH;
 use crate::{write_json, write_typed_json};
 
 /// The content of a message, without its schema id.
@@ -21,11 +23,20 @@ pub(crate) enum Tree {
     Scalar(Value),
     /// A number in JSON's syntax, which an int or a float may not hold exactly.
     Number(String),
-    /// An Avro timestamp, in UTC. Its text has no trailing zeros, unlike that of a [`Value::Timestamp`].
-    Instant(DateTime),
+    /// An Avro decimal, and the number of places in its text.
+    Decimal(Decimal, u8),
+    /// An Avro timestamp. Its text has no trailing zeros, unlike that of a [`Value::Timestamp`].
+    Instant(Timestamp),
+    /// An Avro date, as its midnight in UTC. It has no zone, so it is converted like its text.
+    Date(Timestamp),
     List(Vec<Self>),
     /// A record, a message or a map.
     Record(Vec<(Str, Self)>),
+}
+
+/// Returns the date and time in UTC of an instant in the years -9999 to 9999.
+pub(crate) fn civil(time: Timestamp) -> DateTime {
+    EPOCH.saturating_add(SignedDuration::from_micros(time.micros()))
 }
 
 impl Tree {
@@ -66,7 +77,9 @@ impl Tree {
             // Without the type, bytes that look like a wide decimal would be written as a number.
             Self::Scalar(value) => write_typed_json(value, DataType::Bytes, out),
             Self::Number(digits) => out.extend_from_slice(digits.as_bytes()),
-            Self::Instant(time) => out.extend_from_slice(format!("\"{time}Z\"").as_bytes()),
+            Self::Decimal(number, places) => out.extend(format!("{number:.*}", usize::from(*places)).bytes()),
+            Self::Instant(time) => out.extend(format!("\"{}Z\"", civil(*time)).bytes()),
+            Self::Date(day) => out.extend(format!("\"{}\"", civil(*day).date()).bytes()),
             Self::List(items) => {
                 out.push(b'[');
                 for (index, item) in items.iter().enumerate() {
@@ -87,6 +100,22 @@ impl Tree {
             }
         }
     }
+}
+
+/// A field at the top level of a schema.
+pub(crate) struct Member<'a> {
+    pub name: &'a str,
+    /// Whether its value can be a list or a record.
+    pub can_nest: bool,
+}
+
+/// Decodes the members of records by their position, so that no name is compared or copied.
+pub(crate) trait RecordReader: Send + Sync {
+    fn members(&self) -> Vec<Member<'_>>;
+
+    /// Writes the selected `parts` of each member to `values`, and leaves the other values as they are. Returns `false`
+    /// if the data is invalid.
+    fn read_members(&self, data: &[u8], parts: &[Option<Selection>], values: &mut [Tree]) -> bool;
 }
 
 /// The parts of a value to decode. Other fields are left out of the [`Tree`], and other items of a list are null.

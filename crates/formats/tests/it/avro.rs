@@ -93,6 +93,91 @@ fn every_type_is_converted() {
     }
 }
 
+/// Returns a decoder that converts only the `used` fields.
+fn projecting(registry: &SchemaRegistry, fields: &Json, used: Option<&[usize]>) -> Decoder {
+    let pushdown = Pushdown { used: used.map(|used| used.iter().copied().collect()), ..Pushdown::default() };
+    let options = options(json!({ "format": "avro", "fields": fields }));
+    Decoder::with_registry(&options, Some(&SchemaRegistryOptions::new(registry.url())), &pushdown).unwrap()
+}
+
+fn registry_of(fields: &Json) -> SchemaRegistry {
+    let schema = json!({ "type": "record", "name": "R", "fields": fields }).to_string();
+    SchemaRegistry::start([("/schemas/ids/1".to_owned(), json!({ "schema": schema }).to_string())].into(), false)
+}
+
+#[test]
+fn a_field_has_the_same_value_when_all_others_are_skipped() {
+    let registry = registry(false);
+    let whole = json!({ "all": { "type": "json", "path": "$" } });
+    let whole = decode(&mut projecting(&registry, &whole, None), &[message("types")]);
+    let whole: serde_json::Map<String, Json> = serde_json::from_str(&rows(&whole)[0]).unwrap();
+    let fields = Json::from_iter(whole.keys().map(|name| (name.clone(), "json")));
+    assert!(whole.len() > 15, "{whole:?}");
+
+    for (index, (name, expected)) in whole.iter().enumerate() {
+        let batch = decode(&mut projecting(&registry, &fields, Some(&[index])), &[message("types")]);
+        let row: Vec<Json> = serde_json::from_str(&format!("[{}]", rows(&batch)[0])).unwrap();
+        assert_eq!(&row[index], expected, "{name}");
+    }
+}
+
+#[test]
+fn an_invalid_value_rejects_a_message_only_if_its_field_is_used() {
+    let registry = registry_of(&json!([{ "name": "a", "type": "string" }, { "name": "b", "type": "int" }]));
+    let fields = json!({ "a": "text", "b": "int" });
+    let messages = [vec![0, 0, 0, 0, 1, 2, 0xFF, 14], vec![0, 0, 0, 0, 1, 2, b'x', 16], vec![0, 0, 0, 0, 1, 8, b'x']];
+
+    let batch = decode(&mut projecting(&registry, &fields, Some(&[1])), &messages);
+    assert_eq!(rows(&batch), ["null,7", "null,8"]);
+    assert!(batch.rejected()[0].reason.contains("ends early"), "{:?}", batch.rejected());
+
+    let batch = decode(&mut projecting(&registry, &fields, None), &messages);
+    assert_eq!(rows(&batch), [r#""x",8"#]);
+    assert!(batch.rejected()[0].reason.contains("UTF-8"), "{:?}", batch.rejected());
+}
+
+#[test]
+fn a_map_can_have_sized_blocks_and_repeat_a_key() {
+    let map = json!({ "type": "map", "values": "int" });
+    let registry = registry_of(&json!([{ "name": "m", "type": map }, { "name": "n", "type": "int" }]));
+    let fields = json!({ "m": "json", "n": "int" });
+    // A block of two entries in six bytes, and a block of one.
+    let messages = [b"\0\0\0\0\x01\x03\x0c\x02b\x02\x02a\x04\x02\x02b\x06\0\x0e".to_vec()];
+
+    assert_eq!(rows(&decode(&mut projecting(&registry, &fields, None), &messages)), [r#"{"a":2,"b":3},7"#]);
+    assert_eq!(rows(&decode(&mut projecting(&registry, &fields, Some(&[1])), &messages)), ["null,7"]);
+}
+
+#[test]
+fn a_decimal_has_the_text_and_the_value_that_the_library_gives_it() {
+    let scales = [0, 2, 38, 45];
+    let field = |scale: i64| {
+        let kind = json!({ "type": "bytes", "logicalType": "decimal", "precision": 50, "scale": scale });
+        json!({ "name": format!("d{scale}"), "type": kind })
+    };
+    let registry = registry_of(&json!(scales.map(field)));
+    let texts = projecting(&registry, &Json::from_iter(scales.map(|scale| (format!("d{scale}"), "text"))), None);
+    let numbers = projecting(&registry, &json!({ "d2": "decimal" }), None);
+
+    let digits = prop_oneof![Just(vec![0]), prop::collection::vec(any::<u8>(), 1..20)];
+    let config = Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
+    let result = TestRunner::new(config).run(&digits, |digits| {
+        let value = [&[2 * digits.len() as u8], &digits[..]].concat();
+        let messages = [[vec![0, 0, 0, 0, 1], value.repeat(scales.len())].concat()];
+        let expected = scales.map(|scale| {
+            apache_avro::BigDecimal::new(apache_avro::Decimal::new(&digits).unwrap().into(), scale).to_plain_string()
+        });
+
+        let quoted = expected.each_ref().map(|text| format!("{text:?}"));
+        prop_assert_eq!(rows(&decode(&mut texts.clone(), &messages)), [quoted.join(",")]);
+
+        let number = decode(&mut numbers.clone(), &messages).rows().next().map(|row| row[0].clone());
+        prop_assert_eq!(number, squall_formats::parse_text(&expected[1], DataType::Numeric).ok());
+        Ok(())
+    });
+    result.unwrap();
+}
+
 #[test]
 fn the_last_day_of_the_year_9999_is_valid() {
     let registry = registry(false);
@@ -159,7 +244,7 @@ fn bad_messages_are_rejected_with_a_reason() {
     let registry = registry(false);
     let mut decoder = decoder(json!({ "url": registry.url() }), json!({ "id": "json" }));
     let framed = |id: u8, data: &[u8]| [&[0, 0, 0, 0, id], data].concat();
-    // The length 2^27, which is within the library's default limit.
+    // The length 2^27.
     let huge = [0x80, 0x80, 0x80, 0x80, 0x01];
     for (message, expected) in [
         (Vec::new(), "zero byte and a schema id"),
@@ -167,8 +252,11 @@ fn bad_messages_are_rejected_with_a_reason() {
         (vec![0, 0, 1], "zero byte and a schema id"),
         (message("v1")[..12].to_vec(), "invalid Avro for schema 300"),
         ([message("v1"), vec![0, 0]].concat(), "2 bytes follow the record"),
-        (framed(5, &huge), "67108864"),
-        (framed(1, &huge), "67108864"),
+        (framed(5, &huge), "ends early"),
+        (framed(1, &huge), "64 MiB"),
+        (framed(5, &[1]), "negative"),
+        (framed(5, &[2, 0xFF]), "UTF-8"),
+        (framed(2, &[4]), "no such branch"),
         (framed(2, &[2; 10_000]), "32"),
     ] {
         let batch = decode(&mut decoder, &[message]);

@@ -506,8 +506,50 @@ fn nested_types_are_written_read_and_inferred_with_a_registry() {
             Ok(text)
         );
 
-        let hints = squall_formats::Hints::default();
-        let sample = squall_formats::infer_messages([message].into_iter(), "t", Some(&registry), &hints).unwrap();
-        assert_eq!(json!(sample.options.fields), fields);
+        assert_eq!(inferred(vec![message], &registry), (fields, 1));
     }
+}
+
+/// Returns the fields that some messages have, and the number of times that they were read.
+fn inferred(messages: Vec<Vec<u8>>, registry: &SchemaRegistryOptions) -> (Json, usize) {
+    struct Topic {
+        messages: Vec<Vec<u8>>,
+        next: usize,
+        passes: usize,
+    }
+
+    impl squall_formats::Messages for Topic {
+        fn next_value(&mut self) -> Option<Vec<u8>> {
+            self.next += 1;
+            self.messages.get(self.next - 1).cloned()
+        }
+
+        fn rewind(&mut self) {
+            self.next = 0;
+            self.passes += 1;
+        }
+    }
+
+    let mut topic = Topic { messages, next: 0, passes: 1 };
+    let sample = squall_formats::infer_messages(&mut topic, "t", Some(registry), &squall_formats::Hints::default());
+    (json!(sample.unwrap().options.fields), topic.passes)
+}
+
+#[test]
+fn inference_sees_a_late_schema_and_reads_all_values_only_if_a_message_has_no_schema() {
+    let schema = |name: &str| {
+        let record = json!({ "type": "record", "name": "R", "fields": [{ "name": name, "type": "string" }] });
+        json!({ "schema": record.to_string() })
+    };
+    let (_server, registry) = registry([("/schemas/ids/1", schema("a")), ("/schemas/ids/2", schema("b"))]);
+    let message = |id: u8, text: &str| [&[0, 0, 0, 0, id, 2 * text.len() as u8], text.as_bytes()].concat();
+
+    // The times fill the head, and the next value is no time.
+    let mut messages = vec![message(1, "2026-01-31T00:00:00Z"); 50_000];
+    messages.extend([message(1, "never"), message(2, "new")]);
+    assert_eq!(inferred(messages.clone(), &registry), (json!({ "a": "text", "b": "text" }), 1));
+
+    messages.push(br#"{"c":1}"#.to_vec());
+    let (fields, passes) = inferred(messages, &registry);
+    assert_eq!((&fields["a"], passes), (&json!("text"), 2), "{fields}");
 }

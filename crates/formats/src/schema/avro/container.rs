@@ -7,7 +7,8 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
 use squall::Column;
 
-use super::datum::AvroSchema;
+use super::schema::AvroSchema;
+use super::wire::{Damage, zigzag};
 use crate::schema::codec::{Definition, MAX_MEMORY};
 use crate::schema::tree::Selection;
 
@@ -51,15 +52,7 @@ fn array<const N: usize>(stream: &mut impl Read) -> io::Result<[u8; N]> {
 }
 
 fn long(stream: &mut impl Read) -> io::Result<i64> {
-    let mut zigzag = 0;
-    for shift in (0..64).step_by(7) {
-        let [byte] = array(stream)?;
-        zigzag |= u64::from(byte & 0x7F) << shift;
-        if byte < 0x80 {
-            return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-        }
-    }
-    Err(damaged("a number is too long"))
+    zigzag(|| array(stream).map(|[byte]| byte))?.ok_or_else(|| damaged(Damage::LongNumber))
 }
 
 fn too_large() -> io::Error {
@@ -156,10 +149,11 @@ impl<R: Read> Container<R> {
     }
 
     fn convert(&mut self) -> io::Result<()> {
-        let (reader, mut lines) = (self.schema.reader().map_err(damaged)?, Vec::new());
+        let mut lines = Vec::new();
         let mut data = &self.block.get_ref()[self.block.position() as usize..];
         while self.records > 0 && lines.len() < OUTPUT_BYTES {
-            let json = reader.next(&mut data, &Selection::ALL).map_err(damaged)?.map(|tree| tree.to_json());
+            let record = self.schema.layout.read(&mut data, &Selection::ALL).map_err(damaged)?;
+            let json = record.map(|tree| tree.to_json());
             lines.extend(json.unwrap_or_else(|reason| format!("{BAD_RECORD}{}", reason.escape_debug())).into_bytes());
             lines.push(b'\n');
             self.records -= 1;

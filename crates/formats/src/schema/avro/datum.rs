@@ -1,194 +1,264 @@
-//! Decodes Avro data.
+//! Decodes the selected parts of Avro data, and skips the rest.
+//!
+//! The library's reader builds every value of a record, with a copy of each field's name, which costs ten times as much.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use squall::{Str, Value};
 
-use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::schema::{Name, ResolvedSchema};
-use apache_avro::types::Value as Avro;
-use apache_avro::{BigDecimal, Schema, util};
-use jiff::SignedDuration;
-use squall::Value;
+use super::layout::{Layout, Length, Node};
+use super::scalar;
+use super::wire::{Damage, Wire};
+use crate::convert::time::clock;
+use crate::schema::codec::{MAX_DEPTH, MAX_MEMORY, MICROS_PER_DAY};
+use crate::schema::tree::{Member, RecordReader, Selection, Tree, civil};
 
-use super::tolerance::{accept_any_name, without_defaults};
-use crate::convert::time::{EPOCH, YEARS, clock};
-use crate::schema::codec::{Definition, MAX_DEPTH, MAX_MEMORY, MICROS_PER_DAY};
-use crate::schema::tree::{Selection, Tree};
+impl Layout {
+    /// Removes a record from the start of `data`, and returns its selected parts. After the inner error, the next
+    /// record can still be read.
+    pub fn read(&self, data: &mut &[u8], selection: &Selection) -> Result<Result<Tree, String>, Damage> {
+        let mut reader = Reader::new(self, data);
+        let tree = reader.value(&self.root, selection, 0)?;
 
-/// Printing a decimal takes quadratic time in its length.
-const MAX_DECIMAL_BITS: u64 = 1_024;
-/// A decimal is printed with all the zeros that its scale implies.
-const MAX_DECIMAL_SCALE: u64 = 1_024;
+        *data = &data[data.len() - reader.wire.0.len()..];
+        Ok(reader.invalid.map_or(Ok(tree), Err))
+    }
 
-/// A schema with its references.
-pub(in crate::schema) struct AvroSchema {
-    pub(super) root: Schema,
-    /// The schemas that `root` refers to, each after those that it needs itself.
-    references: Vec<Schema>,
-    /// An array of all these schemas. The library drops the attributes of primitive types, which Debezium needs.
-    pub(super) json: Arc<str>,
+    /// Returns the fields of the schema, if it is a record.
+    pub fn fields(&self) -> Option<&[(Str, Node)]> {
+        if let Node::Record(fields) = self.defined(&self.root) { Some(fields) } else { None }
+    }
 }
 
-/// Returns the start of an error of the library, which can quote a whole value.
-fn describe(error: apache_avro::Error) -> String {
-    error.to_string().chars().take(200).collect()
-}
+impl RecordReader for Layout {
+    fn members(&self) -> Vec<Member<'_>> {
+        let fields = self.fields().unwrap_or_default();
+        fields.iter().map(|(name, node)| Member { name: name.as_str(), can_nest: self.can_nest(node) }).collect()
+    }
 
-impl AvroSchema {
-    pub fn parse(fetched: &Definition) -> Result<Self, String> {
-        // These limits are global, and only the first call in a process sets them.
-        util::max_allocation_bytes(MAX_MEMORY);
-        util::max_decode_recursion_depth(MAX_DEPTH);
-        accept_any_name();
-        let texts: Vec<_> =
-            fetched.references.iter().map(|(_, text)| without_defaults(text)).collect::<Result<_, _>>()?;
-        let text = without_defaults(&fetched.schema)?;
-        let (root, mut pending) = Schema::parse_str_with_list(&text, &texts).map_err(describe)?;
-        // The library resolves names in one pass, so a schema can be added only after those that it needs.
-        let mut references: Vec<Schema> = Vec::new();
-        while let Some(next) = pending
-            .iter()
-            .position(|it| ResolvedSchema::new_with_schemata(references.iter().chain([it]).collect()).is_ok())
-        {
-            references.push(pending.swap_remove(next));
+    fn read_members(&self, data: &[u8], parts: &[Option<Selection>], values: &mut [Tree]) -> bool {
+        let mut reader = Reader::new(self, data);
+        let fields = self.fields().unwrap_or_default();
+
+        for (((_, node), part), value) in fields.iter().zip(parts).zip(values) {
+            let result = match part {
+                Some(part) => reader.value(node, part, 1).map(|tree| *value = tree),
+                None => reader.skip(node, 1),
+            };
+            if result.is_err() {
+                return false;
+            }
         }
-        let json = format!("[{}]", [vec![text], texts].concat().join(",")).into();
-        let schema = Self { root, references, json };
-        schema.resolve()?;
-        Ok(schema)
-    }
-
-    pub(super) fn resolve(&self) -> Result<ResolvedSchema<'_>, String> {
-        ResolvedSchema::new_with_schemata(self.references.iter().chain([&self.root]).collect()).map_err(describe)
-    }
-
-    pub(super) fn reader(&self) -> Result<Reader<'_>, String> {
-        let resolved = self.resolve()?;
-        let names = resolved.get_names().clone();
-        let datums = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build();
-        Ok(Reader { root: &self.root, names, datums: datums.map_err(describe)? })
+        reader.wire.0.is_empty() && reader.invalid.is_none()
     }
 }
 
-pub(super) struct Reader<'a> {
-    root: &'a Schema,
-    names: HashMap<Name, &'a Schema>,
-    datums: GenericDatumReader<'a>,
+/// Reads one record.
+struct Reader<'a> {
+    layout: &'a Layout,
+    wire: Wire<'a>,
+    /// The bytes that the record may still take. Values can be empty, so the length of the data bounds no loop.
+    room: usize,
+    /// The reason why the first invalid value is so.
+    invalid: Option<String>,
+}
+
+/// Returns the depth of the values inside a record, an array or a map.
+fn inside(depth: usize) -> Result<usize, Damage> {
+    if depth < MAX_DEPTH { Ok(depth + 1) } else { Err(Damage::TooDeep) }
 }
 
 impl<'a> Reader<'a> {
-    /// Removes a record from the start of `data`, and returns its selected parts. After the inner error, the next
-    /// record can still be read.
-    pub fn next(&self, data: &mut &[u8], selection: &Selection) -> Result<Result<Tree, String>, String> {
-        let value = self.datums.read_value(data).map_err(describe)?;
-        Ok(self.tree(value, self.root, None, selection))
+    fn new(layout: &'a Layout, data: &'a [u8]) -> Self {
+        Self { layout, wire: Wire(data), room: MAX_MEMORY, invalid: None }
     }
 
-    /// Converts a value. This follows the schema too, because only that has the scale of a decimal.
-    fn tree(
-        &self,
-        value: Avro,
-        schema: &'a Schema,
-        namespace: Option<&str>,
-        selection: &Selection,
-    ) -> Result<Tree, String> {
-        match (value, schema) {
-            (value, Schema::Ref { name }) => {
-                let name = name.fully_qualified_name(namespace);
-                let schema = *self.names.get(&*name).ok_or_else(|| format!("the type {name} is not defined"))?;
-                self.tree(value, schema, name.namespace(), selection)
+    #[inline]
+    fn spend(&mut self, bytes: usize) -> Result<(), Damage> {
+        self.room = self.room.checked_sub(bytes).ok_or(Damage::TooLarge)?;
+        Ok(())
+    }
+
+    /// Counts some items or fields, whether they are read or skipped.
+    fn spend_values(&mut self, count: u64) -> Result<(), Damage> {
+        self.spend(usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(size_of::<Tree>()))
+    }
+
+    #[inline]
+    fn bytes(&mut self, length: Length) -> Result<&'a [u8], Damage> {
+        let bytes = self.wire.bytes(length)?;
+        self.spend(bytes.len())?;
+        Ok(bytes)
+    }
+
+    /// Returns the type of the next value, which is neither a union nor a name.
+    #[inline]
+    fn next_type(&mut self, mut node: &'a Node) -> Result<&'a Node, Damage> {
+        while let Node::Union(branches) = node {
+            node = self.wire.branch(branches)?;
+        }
+        Ok(self.layout.defined(node))
+    }
+
+    /// Calls `read` for each item of an array or a map.
+    fn items(&mut self, mut read: impl FnMut(&mut Self) -> Result<(), Damage>) -> Result<(), Damage> {
+        loop {
+            let count = self.wire.block()?;
+            if count == 0 {
+                return Ok(());
             }
-            (Avro::Union(index, value), Schema::Union(union)) => {
-                let schema = union.variants().get(index as usize).ok_or("invalid union index")?;
-                self.tree(*value, schema, namespace, selection)
+
+            self.spend_values(count)?;
+            for _ in 0..count {
+                read(self)?;
             }
-            (Avro::Record(values), Schema::Record(record)) => {
-                let name = record.name.fully_qualified_name(namespace);
-                let fields = values.into_iter().zip(&record.fields).map(|((key, it), field)| (key, it, &field.schema));
-                self.record(fields, name.namespace(), selection)
-            }
-            (Avro::Map(values), Schema::Map(map)) => {
-                self.record(values.into_iter().map(|(key, it)| (key, it, &*map.types)), namespace, selection)
-            }
-            (Avro::Array(values), Schema::Array(array)) => {
-                let items = values.into_iter().enumerate().map(|(index, value)| match selection.item(index) {
-                    Some(part) => self.tree(value, &array.items, namespace, part),
-                    None => Ok(Tree::NULL),
-                });
-                items.collect::<Result<_, _>>().map(Tree::List)
-            }
-            (Avro::Decimal(unscaled), Schema::Decimal(declared)) => {
-                let scale = i64::try_from(declared.scale).map_err(|_| "the scale of a decimal is too large")?;
-                decimal(&BigDecimal::new(unscaled.into(), scale))
-            }
-            (Avro::BigDecimal(number), _) => decimal(&number),
-            (value, _) => scalar(value),
         }
     }
 
-    fn record(
-        &self,
-        fields: impl Iterator<Item = (String, Avro, &'a Schema)>,
-        namespace: Option<&str>,
-        selection: &Selection,
-    ) -> Result<Tree, String> {
+    #[cold]
+    fn reject(&mut self, reason: String) -> Tree {
+        self.invalid.get_or_insert(reason);
+        Tree::NULL
+    }
+
+    fn value(&mut self, node: &'a Node, selection: &Selection, depth: usize) -> Result<Tree, Damage> {
+        let node = self.next_type(node)?;
+        let converted = match node {
+            Node::Null => Ok(Tree::NULL),
+            Node::Boolean => scalar::boolean(u8::from_le_bytes(self.wire.array()?)),
+            Node::Int => Ok(Tree::Scalar(Value::Int(self.wire.int()?))),
+            Node::Long => Ok(Tree::Scalar(Value::Int(self.wire.long()?))),
+            Node::Float => Ok(Tree::Scalar(Value::Float(f32::from_le_bytes(self.wire.array()?).into()))),
+            Node::Double => Ok(Tree::Scalar(Value::Float(f64::from_le_bytes(self.wire.array()?)))),
+            Node::String => scalar::text(self.bytes(Length::InData)?).map(Tree::text),
+            Node::Bytes(length) => Ok(Tree::Scalar(Value::Bytes(self.bytes(*length)?.into()))),
+            Node::Enum(symbols) => self.symbol(symbols)?,
+            Node::Decimal(length, scale) => scalar::decimal(self.bytes(*length)?, *scale),
+            Node::BigDecimal => scalar::big_decimal(self.bytes(Length::InData)?),
+            Node::UuidText => scalar::uuid_of_text(self.bytes(Length::InData)?),
+            Node::UuidBytes(length) => scalar::uuid_of_bytes(self.bytes(*length)?),
+            Node::Duration(size) => scalar::duration(self.bytes(Length::Fixed(*size))?),
+            Node::TimeOfDay(unit) => Ok(Tree::text(clock(unit.micros(self.wire.long()?)))),
+            Node::Date => {
+                let days = self.wire.int()?;
+                scalar::time(days, i128::from(days) * i128::from(MICROS_PER_DAY)).map(Tree::Date)
+            }
+            Node::Timestamp(unit) => {
+                let count = self.wire.long()?;
+                scalar::time(count, unit.micros(count)).map(Tree::Instant)
+            }
+            // This has no zone. As text, it is resolved in the source's `timezone`.
+            Node::LocalTimestamp(unit) => {
+                let count = self.wire.long()?;
+                scalar::time(count, unit.micros(count)).map(|time| Tree::text(civil(time).to_string()))
+            }
+            Node::Array(item) => return self.array(item, selection, inside(depth)?),
+            Node::Map(item) => return self.map(item, selection, inside(depth)?),
+            Node::Record(fields) => return self.record(fields, selection, inside(depth)?),
+            Node::Union(_) | Node::Named(_) => return self.value(node, selection, inside(depth)?),
+        };
+        Ok(converted.unwrap_or_else(|reason| self.reject(reason)))
+    }
+
+    fn symbol(&mut self, symbols: &[Str]) -> Result<Result<Tree, String>, Damage> {
+        let index = self.wire.long()?;
+        let Some(symbol) = usize::try_from(index).ok().and_then(|index| symbols.get(index)) else {
+            return Ok(Err(format!("an enum has no symbol {index}")));
+        };
+
+        self.spend(symbol.len())?;
+        Ok(Ok(Tree::text(symbol.clone())))
+    }
+
+    fn array(&mut self, item: &'a Node, selection: &Selection, depth: usize) -> Result<Tree, Damage> {
+        let mut items = Vec::new();
+        self.items(|reader| {
+            let value = match selection.item(items.len()) {
+                Some(part) => reader.value(item, part, depth)?,
+                None => reader.skip(item, depth).map(|()| Tree::NULL)?,
+            };
+            items.push(value);
+            Ok(())
+        })?;
+        Ok(Tree::List(items))
+    }
+
+    fn map(&mut self, item: &'a Node, selection: &Selection, depth: usize) -> Result<Tree, Damage> {
+        let mut entries = Vec::new();
+        self.items(|reader| {
+            let key = match scalar::text(reader.bytes(Length::InData)?) {
+                Ok(key) => key,
+                Err(reason) => {
+                    reader.reject(reason);
+                    return reader.skip(item, depth);
+                }
+            };
+            match selection.field(&key) {
+                Some(part) => entries.push((key, reader.value(item, part, depth)?)),
+                None => reader.skip(item, depth)?,
+            }
+            Ok(())
+        })?;
+
+        // The last value of a key counts.
+        entries.reverse();
+        entries.sort_by(|(left, _), (right, _)| left.as_str().cmp(right.as_str()));
+        entries.dedup_by(|(left, _), (right, _)| left.as_str() == right.as_str());
+        Ok(Tree::Record(entries))
+    }
+
+    fn record(&mut self, fields: &'a [(Str, Node)], selection: &Selection, depth: usize) -> Result<Tree, Damage> {
+        self.spend_values(fields.len() as u64)?;
+
         let mut selected = Vec::new();
-        for (name, value, schema) in fields {
-            if let Some(part) = selection.field(&name) {
-                selected.push((name.into(), self.tree(value, schema, namespace, part)?));
-            }
+        for (name, node) in fields {
+            let Some(part) = selection.field(name) else {
+                self.skip(node, depth)?;
+                continue;
+            };
+            self.spend(name.len())?;
+            selected.push((name.clone(), self.value(node, part, depth)?));
         }
-
         Ok(Tree::Record(selected))
     }
-}
 
-fn decimal(number: &BigDecimal) -> Result<Tree, String> {
-    if number.as_bigint_and_exponent().0.bits() > MAX_DECIMAL_BITS {
-        return Err(format!("a decimal has more than {MAX_DECIMAL_BITS} bits"));
+    /// Passes over a value without checking that it is valid.
+    #[inline]
+    fn skip(&mut self, node: &'a Node, depth: usize) -> Result<(), Damage> {
+        let node = self.next_type(node)?;
+        let length = match node {
+            Node::Null => Length::Fixed(0),
+            Node::Boolean => Length::Fixed(1),
+            Node::Float => Length::Fixed(4),
+            Node::Double => Length::Fixed(8),
+            Node::Duration(size) => Length::Fixed(*size),
+            Node::String | Node::BigDecimal | Node::UuidText => Length::InData,
+            Node::Bytes(length) | Node::Decimal(length, _) | Node::UuidBytes(length) => *length,
+            Node::Int
+            | Node::Long
+            | Node::Enum(_)
+            | Node::Date
+            | Node::TimeOfDay(_)
+            | Node::Timestamp(_)
+            | Node::LocalTimestamp(_) => return self.wire.long().map(drop),
+            Node::Array(_) | Node::Map(_) | Node::Record(_) | Node::Union(_) | Node::Named(_) => {
+                return self.skip_nested(node, inside(depth)?);
+            }
+        };
+        self.wire.bytes(length).map(drop)
     }
-    if number.fractional_digit_count().unsigned_abs() > MAX_DECIMAL_SCALE {
-        return Err(format!("a decimal has a scale beyond {MAX_DECIMAL_SCALE}"));
+
+    #[inline(never)]
+    fn skip_nested(&mut self, node: &'a Node, depth: usize) -> Result<(), Damage> {
+        match node {
+            Node::Array(item) => self.items(|reader| reader.skip(item, depth)),
+            Node::Map(item) => self.items(|reader| {
+                reader.wire.bytes(Length::InData)?;
+                reader.skip(item, depth)
+            }),
+            Node::Record(fields) => {
+                self.spend_values(fields.len() as u64)?;
+                fields.iter().try_for_each(|(_, node)| self.skip(node, depth))
+            }
+            _ => self.skip(node, depth),
+        }
     }
-
-    // Zero with a negative scale would be printed as `000`, which is not JSON.
-    let number = number.with_scale(number.fractional_digit_count().max(0));
-    Ok(Tree::Number(number.to_plain_string()))
-}
-
-fn scalar(value: Avro) -> Result<Tree, String> {
-    let local = |count: i64, micros: i64| {
-        let micros = count.checked_mul(micros).filter(|micros| YEARS.contains(micros));
-        let time = micros.and_then(|micros| EPOCH.checked_add(SignedDuration::from_micros(micros)).ok());
-        time.ok_or_else(|| format!("the time {count} is outside the years -9999 to 9999"))
-    };
-
-    Ok(match value {
-        Avro::Null => Tree::NULL,
-        Avro::Boolean(truth) => Tree::Scalar(Value::Bool(truth)),
-        Avro::Int(number) => Tree::Scalar(Value::Int(number.into())),
-        Avro::Long(number) => Tree::Scalar(Value::Int(number)),
-        Avro::Float(number) => Tree::Scalar(Value::Float(number.into())),
-        Avro::Double(number) => Tree::Scalar(Value::Float(number)),
-        Avro::Bytes(bytes) | Avro::Fixed(_, bytes) => Tree::Scalar(Value::Bytes(bytes.as_slice().into())),
-        Avro::Duration(it) => {
-            let parts: [u32; 3] = [it.months().into(), it.days().into(), it.millis().into()];
-            Tree::List(parts.map(|part| Tree::Scalar(Value::Int(part.into()))).into())
-        }
-        Avro::String(text) | Avro::Enum(_, text) => Tree::text(text),
-        Avro::Uuid(id) => Tree::text(id.to_string()),
-        Avro::TimeMillis(millis) => Tree::text(clock(i128::from(millis) * 1_000)),
-        Avro::TimeMicros(micros) => Tree::text(clock(micros.into())),
-        Avro::TimestampMillis(millis) => Tree::Instant(local(millis, 1_000)?),
-        Avro::TimestampMicros(micros) => Tree::Instant(local(micros, 1)?),
-        Avro::TimestampNanos(nanos) => Tree::Instant(local(nanos.div_euclid(1_000), 1)?),
-        // These have no zone. As text, they are resolved in the source's `timezone`.
-        Avro::Date(days) => Tree::text(local(days.into(), MICROS_PER_DAY)?.date().to_string()),
-        Avro::LocalTimestampMillis(millis) => Tree::text(local(millis, 1_000)?.to_string()),
-        Avro::LocalTimestampMicros(micros) => Tree::text(local(micros, 1)?.to_string()),
-        Avro::LocalTimestampNanos(nanos) => Tree::text(local(nanos.div_euclid(1_000), 1)?.to_string()),
-        Avro::Union(..) | Avro::Record(_) | Avro::Map(_) | Avro::Array(_) | Avro::Decimal(_) | Avro::BigDecimal(_) => {
-            return Err("a value does not match its schema".to_owned());
-        }
-    })
 }

@@ -2,18 +2,22 @@
 
 pub(super) mod container;
 mod datum;
+mod layout;
+mod scalar;
+mod schema;
 mod tolerance;
 mod types;
+mod wire;
 mod write;
 
 use std::sync::Arc;
 
 use squall::{Column, Value};
 
-pub(super) use self::datum::AvroSchema;
+pub(super) use self::schema::AvroSchema;
 pub(super) use self::write::derive;
 use super::codec::Codec;
-use super::tree::{Selection, Tree};
+use super::tree::{RecordReader, Selection, Tree};
 
 impl Codec for AvroSchema {
     fn name(&self) -> &'static str {
@@ -25,8 +29,13 @@ impl Codec for AvroSchema {
     }
 
     fn read(&self, mut data: &[u8], _: bool, selection: &Selection) -> Result<Tree, String> {
-        let tree = self.reader()?.next(&mut data, selection)?;
+        let tree = self.layout.read(&mut data, selection).map_err(|damage| damage.to_string())?;
         if data.is_empty() { tree } else { Err(format!("{} bytes follow the record", data.len())) }
+    }
+
+    fn record_reader(&self) -> Option<Arc<dyn RecordReader>> {
+        self.layout.fields()?;
+        Some(self.layout.clone())
     }
 
     fn columns(&self, _: &[u8]) -> Vec<Column> {

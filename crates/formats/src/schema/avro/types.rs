@@ -7,7 +7,7 @@ use apache_avro::schema::{Name, RecordSchema};
 use squall::{Column, DataType};
 use squall_types::Shape;
 
-use super::datum::AvroSchema;
+use super::schema::AvroSchema;
 use crate::schema::codec::Expansion;
 
 /// Returns the fields of a schema, or nothing if it is not a record.

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use squall::{Column, DataType, Value};
 use squall_types::Shape;
 
-use super::datum::AvroSchema;
+use super::schema::AvroSchema;
 use crate::schema::codec::{Definition, Typed, check_names, twos_complement};
 
 /// Bounds the attempts to find the branches of nested unions, whose number can be exponential.
