@@ -109,7 +109,7 @@ impl<'a> Instance<'a> {
                 let need = SourceNeed::Windows { can_correct: self.corrections() != Corrections::None };
                 builder.adapt_sources(&self.origins(&node.inputs), need)?;
             }
-            if node.sorts_by_event_time() {
+            if node.sorts_by_event_time() || node.holds_windows() {
                 builder.adapt_sources(&self.origins(&node.inputs), SourceNeed::Windows { can_correct: false })?;
             }
             if matches!(node.operator, Operator::Current(_)) {

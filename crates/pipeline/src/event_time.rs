@@ -46,9 +46,15 @@ fn sorts_by_event_time(component: &Component) -> bool {
     query.lowered().nodes.iter().any(PhysicalNode::sorts_by_event_time)
 }
 
+/// Returns `true` for a query with a window whose first result is final.
+fn holds_windows(component: &Component) -> bool {
+    let Kind::Query { query, .. } = &component.kind else { return false };
+    query.lowered().nodes.iter().any(PhysicalNode::holds_windows)
+}
+
 /// Returns `true` for a query that emits nothing while event time stands still.
 fn awaits_watermark(component: &Component) -> bool {
-    closes_windows(component) || sorts_by_event_time(component)
+    closes_windows(component) || holds_windows(component) || sorts_by_event_time(component)
 }
 
 fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
@@ -107,7 +113,9 @@ impl Pipeline {
                 return Some(format!("`{}` could not correct the results of its OVER", bolt.id));
             }
 
-            let cause = if diverts {
+            let cause = if holds_windows(bolt) {
+                "it reads rows that can be removed".to_owned()
+            } else if diverts {
                 format!("`{}` diverts late rows", spout.id)
             } else {
                 retractions.cause_of_drops(self, bolt)?

@@ -181,6 +181,11 @@ impl PhysicalNode {
         matches!(self.operator, Operator::Over(_)) && self.drops_late_rows() && !self.closes_windows()
     }
 
+    /// Returns `true` for a window over rows that can be removed, which the watermark closes. It cannot correct a result.
+    pub fn holds_windows(&self) -> bool {
+        matches!(self.operator, Operator::Held(_)) && self.drops_late_rows()
+    }
+
     /// Returns `true` if the node keeps state by event time, so that a row can be too late for it.
     pub fn drops_late_rows(&self) -> bool {
         self.operator.physical().drops_late_rows()
