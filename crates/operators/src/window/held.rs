@@ -30,6 +30,8 @@ pub(crate) struct HeldWindowBolt {
     windows: ValueState<Open>,
     /// The end of each key's open session.
     session_ends: ValueState<i64>,
+    /// The end of the last window that the watermark has closed in each key group. Its key is empty.
+    closed_ends: ValueState<i64>,
     /// The copies of each row that can be removed. The sort key is the window's ID, and the row without its key.
     rows: MapState<i64>,
     timers: StoredTimers,
@@ -134,8 +136,15 @@ impl HeldWindowBolt {
         }
     }
 
+    fn closed_end(&self, out: &mut Collector<'_>) -> Result<i64> {
+        Ok(self.closed_ends.get(out, &[])?.copied().unwrap_or(i64::MIN))
+    }
+
     fn close(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Result {
         self.closed = self.closed.max(end);
+        if self.late.is_some() && self.closed_end(out)? < end {
+            self.closed_ends.insert(out, &[], end)?;
+        }
 
         let Some(mut windows) = self.windows.remove(out, key)? else { return Ok(()) };
         let (id, start) = match self.shape.bounds {
@@ -182,7 +191,7 @@ impl Builtin for HeldWindowBolt {
             WindowClock::Processing => TimeDomain::Processing,
         };
         streams.value_state::<Open>("windows").map_state::<i64>("rows").stored_timers("ends", domain);
-        streams.value_state::<i64>("session_ends");
+        streams.value_state::<i64>("session_ends").value_state::<i64>("closed_ends");
     }
 
     fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
@@ -198,6 +207,7 @@ impl Builtin for HeldWindowBolt {
             shape: spec.shape.clone(),
             windows: context.value_state("windows")?.compact(),
             session_ends: context.value_state("session_ends")?.compact(),
+            closed_ends: context.value_state("closed_ends")?.compact(),
             rows: context.map_state("rows")?.compact(),
             timers: context.stored_timers("ends")?,
             late,
@@ -213,6 +223,9 @@ impl Builtin for HeldWindowBolt {
         let (values, weight) = if self.has_removals() { split_weight(tuple.values())? } else { (tuple.values(), 1) };
         let (key, row) = values.split_at(self.shape.aggregation.keys);
 
+        // The watermark can go back after idleness, but an emitted result is final.
+        let closed_end = if self.late.is_some() { self.closed_end(out)? } else { i64::MIN };
+
         let Some(late) = &mut self.late else {
             let now = out.now().micros().max(self.closed);
             if let HeldBounds::Session { gap } = self.shape.bounds {
@@ -226,8 +239,7 @@ impl Builtin for HeldWindowBolt {
             return Ok(());
         };
 
-        // The watermark can go back after idleness, but an emitted result is final.
-        let watermark = late.admit(out).max(out.watermark_peak().unwrap_or(Timestamp::MIN)).micros();
+        let watermark = late.admit(out).micros().max(closed_end);
         let time = event_time(&row[0])?;
         if weight > 0 && fixed_ends(self.shape.bounds, time).next().is_some_and(|end| end <= watermark) {
             let fields = &self.transformer.input()[..key.len()];

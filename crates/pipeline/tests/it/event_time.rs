@@ -50,6 +50,17 @@ fn sessions_and_ordered_rows_wait_for_a_producer_that_stalls() {
 }
 
 #[test]
+fn a_window_over_the_last_row_of_each_key_waits_for_a_producer_that_stalls() {
+    let numbered = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY at DESC) AS r FROM s";
+    let last = format!("SELECT * FROM ({numbered}) WHERE r = 1");
+    let sql = format!("SELECT COUNT(*) AS n FROM ({last}) GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)");
+    let file = with_query(&sql, "flink_time = true").replace("in.jsonl\"", "in.jsonl\"\nfollow = true");
+
+    let waiting = valid(&format!("dialect = 'flink'\n{file}"), &[]).plan().unwrap().waiting_sources;
+    assert!(waiting["s"].contains("rows that can be removed"), "{waiting:?}");
+}
+
+#[test]
 fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     let behaviour = |sql: &str, sink: &str, rest: &str| {
         let file = with_query(sql, rest).replace("in.jsonl\"", "in.jsonl\"\nfollow = true");

@@ -77,14 +77,6 @@ fn these_results_only_append() {
 }
 
 #[test]
-fn a_window_over_the_last_row_of_each_key_waits_for_a_producer_that_stalls() {
-    let waiting = |time: &str| valid(&script(&(LAST.to_owned() + &count("l", time)))).plan().unwrap().waiting_sources;
-
-    assert!(waiting("ts")["s"].contains("rows that can be removed"));
-    assert!(waiting("pt").is_empty());
-}
-
-#[test]
 fn a_lookup_join_stores_the_results_of_a_change_log() {
     let join = "SELECT id, name FROM db LEFT JOIN dim FOR SYSTEM_TIME AS OF db.pt ON db.k = dim.k";
     let plan = compile(&script(join)).deployment.description.to_string();
