@@ -342,6 +342,21 @@ fn windows_that_idleness_passed_while_they_were_empty_take_their_rows() {
 }
 
 #[test]
+fn held_windows_take_the_rows_after_a_stall_unless_they_have_emitted_a_result() {
+    let scenario =
+        Scenario::of((0..200).map(|n| entry(if (45..135).contains(&n) { 135 } else { n }, (n, "x", n), n)).collect());
+    let sql = "WITH l AS (SELECT * FROM a QUALIFY row_number() OVER (PARTITION BY id ORDER BY at DESC) = 1)
+               SELECT k, window_start, max(n) AS n FROM TUMBLE(l, at, '10s') GROUP BY k, window_start";
+    let mut pipeline = scenario.pipeline(Corrections::None);
+    pipeline.catalog.env.use_flink_time(true);
+
+    let done = scenario.run(pipeline.query("q", sql));
+    let peaks: Vec<_> = results(&done, "default").into_iter().map(|(_, peak)| peak).collect();
+    assert_eq!(peaks, Vec::from_iter((9..200).step_by(10).map(|peak| if peak == 49 { 44 } else { peak })));
+    assert_eq!(done.rows("q", LATE).len(), 5);
+}
+
+#[test]
 fn a_window_over_a_union_of_windows_has_every_row() {
     let sum =
         |from| format!("SELECT k, window_time, sum(n) AS n FROM TUMBLE({from}, at, '10s') GROUP BY k, window_time");

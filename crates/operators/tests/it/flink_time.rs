@@ -65,18 +65,6 @@ fn tens(time: &Value) -> i64 {
 }
 
 #[test]
-fn a_window_over_the_last_rows_counts_those_that_follow_a_pause() {
-    let sql =
-        "SELECT TUMBLE_START(at, INTERVAL '1' MINUTE), COUNT(*) FROM LAST GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)";
-
-    for crash in [None, Some(600)] {
-        let input = Mock::new().row(row(1, "a", 1, 1)).wait(Duration::from_secs(900));
-        let input = input.row(row(2, "a", 1, 5)).row(row(3, "a", 1, 125)).wait(Duration::from_secs(20));
-        assert_same_rows(rows(&run(sql, input, crash), "q"), [(second(0), 2), (second(120), 1)]);
-    }
-}
-
-#[test]
 fn a_window_over_the_last_rows_gives_flinks_results() {
     let input =
         [(1, "a", 1, 1), (2, "a", 2, 2), (3, "b", 4, 3), (1, "a", 8, 30), (3, "c", 16, 70), (2, "a", 32, 10_800)];
